@@ -1,4 +1,18 @@
-//! The deletion of an Etcd's children before the Etcd itself. Backups stay, and volumes unless the Etcd says otherwise.
+//! Deletes an Etcd's children before the Etcd itself. Backups stay, and so do volumes unless the spec says otherwise.
+//!
+//! # Invariants
+//!
+//! - Members leave a cluster whose foreign voters need them for a quorum before their pods stop.
+//! - The members' records are deleted after the pods, and before the finalizer is removed. An Etcd that is created
+//!   under the same name must not find what these members have recorded.
+//! - If the Etcd has backups and they are in doubt, its claims are kept whatever the spec says. They may have the only
+//!   copy of the data.
+//!
+//! # Example
+//!
+//! An Etcd whose claims have the policy `whenDeleted: Delete` is deleted while its bucket is unreachable. The
+//! StatefulSet is deleted with its pods, and then the EtcdMembers. `BackupReady` is False, so the claims stay, with the
+//! Warning `ClaimsKept`. Then the Secrets are released, and the finalizer is removed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -42,7 +56,7 @@ const TERMINATION_INTERVAL: Duration = Duration::from_secs(2);
 /// would otherwise delete the others again.
 const CACHE_DELAY: Duration = Duration::from_millis(50);
 
-/// The finalizer with which Kubernetes holds an object after `--cascade=orphan`, until its children are released.
+/// The finalizer with which Kubernetes keeps an object after `--cascade=orphan`, until its children are orphaned.
 const ORPHAN_FINALIZER: &str = "orphan";
 
 /// Deletes the StatefulSet with its pods, then what the members have recorded, and removes the finalizer once they are
@@ -52,13 +66,13 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
 
     let set = ctx.caches.stateful_sets.get(&namespace, &name);
     if keeps_children(ctx.client(), etcd, set.as_deref()).await? {
-        release(ctx, etcd).await?;
+        remove_finalizers(ctx, etcd).await?;
         info!("deleted; its children stay");
         return Ok(Action::await_change());
     }
     if let Some(set) = set {
         if set.meta().deletion_timestamp.is_none() {
-            // The deletion of a namespace doesn't wait for this: it deletes the StatefulSet itself.
+            // If the whole namespace is deleted, Kubernetes deletes the StatefulSet itself, without waiting for this.
             let leaving = foreign_voters::leave(ctx, etcd).await?;
             if let Some(pause) = leaving.continue_after() {
                 report(
@@ -74,6 +88,7 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
             delete_stateful_set(ctx.client(), &set).await?;
             sleep(CACHE_DELAY).await;
         } else if time_since_deletion(etcd) >= RECHECK_AFTER {
+            // The pods take unusually long to terminate, so report why.
             report(
                 ctx,
                 etcd,
@@ -86,8 +101,8 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
     }
     let members = ctx.caches.etcd_members_of(etcd);
     let leases = ctx.caches.record_leases_of(etcd);
-    let has_begun = |member: &Arc<Guarded<EtcdMember>>| member.meta().deletion_timestamp.is_some();
-    let are_deleted = members.iter().all(has_begun) && leases.is_empty();
+    let is_terminating = |member: &Arc<Guarded<EtcdMember>>| member.meta().deletion_timestamp.is_some();
+    let are_deleted = members.iter().all(is_terminating) && leases.is_empty();
     if !are_deleted && delete_orphaned_pods(ctx.client(), etcd).await? {
         return Ok(Action::requeue(TERMINATION_INTERVAL));
     }
@@ -96,7 +111,7 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
         for lease in &leases {
             children::delete(ctx.client(), &**lease).await?;
         }
-        if !members.iter().all(has_begun) {
+        if !members.iter().all(is_terminating) {
             delete_etcd_members(ctx.client(), etcd).await?;
             sleep(CACHE_DELAY).await;
         }
@@ -116,19 +131,20 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
             delete_all_claims(ctx.client(), etcd).await?;
         }
     }
-    // The Secrets of the users own it too, and they stay.
+    // Kubernetes wouldn't collect this ConfigMap: the Secrets of the EtcdUsers own it too, and they stay.
     let tripwire = names::user_secrets_tripwire(&name);
     if let Some(tripwire) = ctx.caches.config_maps.get(&namespace, &tripwire) {
         children::delete(ctx.client(), &*tripwire).await?;
     }
-    release(ctx, etcd).await?;
+    remove_finalizers(ctx, etcd).await?;
     info!("deleted; backups stay");
     Ok(Action::await_change())
 }
 
-/// Why the backups weren't ready when the members stopped. `None` too if the user wants no backups, or there has been no cluster.
+/// Returns why the backups may not have the data, in which case the claims are kept. `None` if the backups were ready
+/// when the members stopped, if the user wants none, or if no cluster has formed.
 ///
-/// Ready backups may lack the last writes: a cluster under load would never be deletable otherwise.
+/// Ready backups may still lack the last writes. That is accepted, or a cluster under load could never be deleted.
 async fn doubt_about_backups(client: &Client, etcd: &Etcd) -> Result<Option<String>, RequestError> {
     if required_store(etcd).is_none() || !is_recorded(etcd) {
         return Ok(None);
@@ -152,20 +168,22 @@ fn time_since_deletion(etcd: &Etcd) -> Duration {
     })
 }
 
-/// A failure is only logged: an Etcd whose status the API server refuses must be deletable too.
+/// Writes the status. A failure is only logged: an Etcd whose status the API server refuses must be deletable too.
 async fn report(ctx: StepContext<'_>, etcd: &Etcd, outcome: &ReconcileOutcome, diagnosis: &Diagnosis) {
     if let Err(error) = write_status(ctx, etcd, outcome, diagnosis, None, &[]).await {
         warn!(error = error_chain(&error), "failed to report the deletion");
     }
 }
 
-async fn release(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
+/// Removes the finalizers from the Etcd's Secrets, and then from the Etcd.
+async fn remove_finalizers(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
     release_secrets(ctx, etcd).await?;
     let removed = finalizers::remove(ctx.client(), etcd, finalizer::DRUID).await;
     removed.map(drop).map_err(request_error("remove the finalizer"))
 }
 
-/// Whether the Etcd was deleted with `--cascade=orphan`. Kubernetes may have released its children already.
+/// Whether the Etcd was deleted with `--cascade=orphan`. Kubernetes may have orphaned the children and removed its
+/// finalizer already, so a StatefulSet without an owner counts too.
 async fn keeps_children(
     client: &Client,
     etcd: &Etcd,
@@ -177,7 +195,7 @@ async fn keeps_children(
     let Some(set) = set.filter(|set| set.meta().deletion_timestamp.is_none()) else {
         return Ok(false);
     };
-    // The cache may still have the owner.
+    // The cached StatefulSet may still have its owner reference.
     let api = Api::<StatefulSet>::namespaced(client.clone(), &set.namespace_any());
     let live = api.get_metadata_opt(&set.name_any()).await;
     let live = live.map_err(request_error("read the StatefulSet"))?;

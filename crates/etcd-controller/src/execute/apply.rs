@@ -1,4 +1,16 @@
 //! Applies the objects of a cluster, in an order in which each finds what it needs.
+//!
+//! # Invariants
+//!
+//! - The StatefulSet is applied last, because its pods need all other objects.
+//! - The members' Role grants rights by name, so it never names a Lease of another Etcd.
+//! - Only a new member gets the order to join as a learner. An apply doesn't give it back to a member that votes.
+//!
+//! # Example
+//!
+//! An Etcd grows from one member to three. The Leases of `main-1` and `main-2` are created first, which proves that the
+//! names are free, and then the Role names them. The ConfigMap lists the new members, and their records get the order
+//! to join as learners. Only then does the StatefulSet get three replicas.
 
 pub(crate) mod addresses;
 pub(crate) mod client_service;
@@ -71,8 +83,8 @@ impl Changes {
     }
 }
 
-/// Applies the Secrets with certificates. They come before the pods that mount them: a Secret that is missing when a pod
-/// starts appears in it only a minute later.
+/// Applies the Secrets with certificates. They come before the pods that mount them: a Secret that is missing when a
+/// pod starts appears in it only a minute later.
 pub(crate) async fn certificates(
     ctx: StepContext<'_>,
     druid_ca: &DruidCa,
@@ -123,16 +135,17 @@ pub(crate) async fn objects(
     if let Some(id) = &layout.setup_id {
         Box::pin(setup::carry_over(ctx, etcd, &mut objects, id)).await?;
     }
-    let has_other_files = applied_config.is_none_or(|applied| applied.data != objects.config_map.data);
-    Ok(write(ctx, etcd, layout, &objects, has_other_files).await?)
+    let files_changed = applied_config.is_none_or(|applied| applied.data != objects.config_map.data);
+    Ok(write(ctx, etcd, layout, &objects, files_changed).await?)
 }
 
+/// Writes the objects in their order. `files_changed` says whether the ConfigMap's data differs from the cached one.
 async fn write(
     ctx: StepContext<'_>,
     etcd: &Etcd,
     layout: &Layout,
     objects: &Objects,
-    has_other_files: bool,
+    files_changed: bool,
 ) -> Result<Changes, ChildError> {
     let (context, caches) = (ctx.operator, ctx.caches);
     check_members_decodable(caches, etcd)?;
@@ -153,8 +166,9 @@ async fn write(
     } = objects;
     let mut changes = Changes::default();
     changes.add(apply_service_account(ctx, etcd, service_account).await?);
-    // Leases that the cache lacks come before the Role that names them: only their creation shows that the names are free.
-    check_names(caches, role)?;
+    // Leases that the cache lacks are created before the Role that names them: only their creation shows that the names
+    // are free.
+    check_role_names_own_leases(caches, role)?;
     let namespace = etcd.namespace_any();
     let (known_leases, new_leases): (Vec<_>, Vec<_>) = leases
         .iter()
@@ -171,7 +185,7 @@ async fn write(
     changes.add(apply_child(context, &caches.role_bindings, role_binding).await?);
     let (config_name, config_change) = apply_child(context, &caches.config_maps, config_map).await?;
     changes.add((config_name, config_change));
-    if has_other_files {
+    if files_changed {
         // A steward exits on a configuration without its member, so pods that are about to go keep the old one.
         refresh_mounts(&context.client, etcd, ..layout.replicas, config_change).await;
     }
@@ -187,7 +201,7 @@ async fn write(
     for (ordinal, member) in members.iter().enumerate() {
         changes.add(apply_record(ctx, &caches.members, member, has_run(ordinal)).await?);
     }
-    add(ctx, etcd, stateful_set).await?;
+    add_network_labels(ctx, etcd, stateful_set).await?;
     changes.add(stateful_set::write(ctx, etcd, stateful_set).await?);
     remove_orphans(ctx, etcd, objects).await?;
     Ok(changes)
@@ -210,7 +224,7 @@ fn check_members_decodable(caches: &Caches, etcd: &Etcd) -> Result<(), ChildErro
     Ok(())
 }
 
-/// Applies the Lease of a member, which may report there.
+/// Applies the Lease of a member. If the member reports its status there, the Lease is treated as its record.
 async fn apply_lease(
     ctx: StepContext<'_>,
     wanted: &Lease,
@@ -223,8 +237,8 @@ async fn apply_lease(
     }
 }
 
-/// Applies an object in which a member reports. The annotation that makes the member join as a learner is only set when
-/// scaling out creates the member; its steward removes it.
+/// Applies a member's record: the EtcdMember or Lease in which it reports. The order to join as a learner is only set
+/// when a scale-out creates the record. The member's steward removes it.
 async fn apply_record<K: Child>(
     ctx: StepContext<'_>,
     store: &Cache<K>,
@@ -233,18 +247,18 @@ async fn apply_record<K: Child>(
 ) -> Result<(String, Change), ChildError> {
     let mut wanted = wanted.clone();
     if has_run {
-        // The record of a member that is in the cluster may have been deleted. If the member is still a learner, it
-        // learns that from the other members.
+        // A member that has run isn't new, even if somebody has deleted its record. If it is still a learner, it learns
+        // that from the other members.
         MemberOrders::edit(&mut wanted, |orders| orders.joins_as_learner = false);
     }
     let change = match existing_or_created(ctx.operator, store, &wanted).await? {
         Some(existing) => {
-            // The member may report in its other object.
+            // A member can have both an EtcdMember and a Lease. The order counts in the one in which it reports.
             let record = ctx.caches.member(&wanted.namespace_any(), &wanted.name_any());
             let known = record
                 .as_deref()
                 .map_or_else(|| MemberOrders::of(&existing), MemberOrders::of);
-            // An apply from an outdated cache may have put the annotation back after the steward had removed it.
+            // An apply from a stale cache may have put the order back after the steward had removed it.
             let role = record
                 .as_deref()
                 .and_then(|record| record.0.as_ref().ok()?.status.as_ref()?.role.as_ref());
@@ -275,8 +289,8 @@ fn has_run(caches: &Caches, etcd: &Etcd, objects: &Objects, ordinal: usize) -> b
     had_pod || has_holder
 }
 
-/// Deletes objects of the Etcd that aren't built any more. Those of members stay: they hold what members have recorded,
-/// which a cluster that hibernates needs when it wakes up. EtcdMembers are deleted when all members report in Leases.
+/// Deletes objects of the Etcd that aren't built any more. The members' records stay, because a hibernated cluster
+/// needs them when it wakes up. EtcdMembers are only deleted when all members report in Leases.
 async fn remove_orphans(ctx: StepContext<'_>, etcd: &Etcd, objects: &Objects) -> Result<(), RequestError> {
     let (client, of_etcd) = (ctx.client(), labels::of_etcd(&etcd.name_any()));
     if !objects.member_objects.include_etcd_members() {
@@ -318,13 +332,17 @@ async fn keep_only<'a, K: Child + Send + Sync>(
     delete_orphans(&context.client, cache, etcd, &labels, &wanted).await
 }
 
-// FOLDED: Gives running pods the labels of Gardener's network policies as soon as the template has them.
-// FOLDED:
-// FOLDED: Gardener adds these labels and further members in one change. Without them, the first member can't send its data to
-// FOLDED: the new ones, and its pod is only replaced when those serve.
-
-/// Has to succeed before `wanted` is applied: afterwards, nothing shows which labels are new.
-async fn add(ctx: StepContext<'_>, etcd: &Etcd, wanted: &StatefulSet) -> Result<(), RequestError> {
+/// Gives running pods the labels of Gardener's network policies that the `wanted` template adds.
+///
+/// Gardener adds these labels and further members in one change. Without the labels, the first member can't send its
+/// data to the new ones, and its pod is only replaced when those serve: a deadlock.
+///
+/// This has to succeed before `wanted` is applied, because afterwards nothing shows which labels are new.
+async fn add_network_labels(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    wanted: &StatefulSet,
+) -> Result<(), RequestError> {
     let Some(existing) = ctx.caches.stateful_set(etcd) else {
         return Ok(());
     };
@@ -347,10 +365,9 @@ fn pod_labels(set: &StatefulSet) -> BTreeMap<String, String> {
         .unwrap_or_default()
 }
 
-// FOLDED: The members' Role grants rights by name, so it must not name another Etcd's members.
-
-/// Fails if a Lease in the Role is another Etcd's. That covers EtcdMembers too: each has a Lease of its name.
-fn check_names(caches: &Caches, role: &Role) -> Result<(), ChildError> {
+/// Fails if the members' Role names a Lease of another Etcd, on which it would grant rights. That covers EtcdMembers
+/// too: each has a Lease of its name.
+fn check_role_names_own_leases(caches: &Caches, role: &Role) -> Result<(), ChildError> {
     let rules = role.rules.iter().flatten();
     let of_leases = rules.filter(|rule| {
         rule.resources

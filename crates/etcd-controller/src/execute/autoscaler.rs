@@ -1,8 +1,9 @@
 //! Lets cluster-autoscaler remove the node of a member that a disruption budget protects.
 //!
-//! The autoscaler keeps each node with a pod that has an `emptyDir` on disk or a `hostPath`, unless an annotation of the pod
-//! lists those volumes. A single member must not have that annotation, and the pod template must not depend on the number of
-//! members, so running pods get it. See docs/design/0004-disruption-budget.md.
+//! The autoscaler keeps each node with a pod that has an `emptyDir` on disk or a `hostPath`, unless an annotation of
+//! the pod lists those volumes. This module calls that annotation a *permit*. A single member must not have one, and
+//! the pod template must not depend on the number of members, so running pods are annotated. See
+//! docs/design/0004-disruption-budget.md.
 
 use api::{labels::annotation, v1alpha1::Etcd};
 use k8s_openapi::{
@@ -32,13 +33,13 @@ use crate::{
     },
 };
 
-/// For each Etcd, the resource version of its StatefulSet when all pods were last found annotated. Pods aren't cached, but a
-/// new one changes the status of the StatefulSet.
+/// For each Etcd, the resource version of its StatefulSet when all pods were last found annotated. Pods aren't cached,
+/// but a new one changes the status of the StatefulSet, so they are only read after such a change.
 #[derive(Default)]
 pub(crate) struct EvictionPermits(PerEtcd<Option<String>>);
 
 impl EvictionPermits {
-    /// Annotates the pods while their budget allows an eviction. A failure holds nothing up: it only keeps a node.
+    /// Annotates the pods while their budget allows an eviction. A failure is only logged: at worst, a node stays.
     pub(crate) async fn give(&self, ctx: StepContext<'_>, etcd: &Etcd) {
         let (Some(set), Some(budget)) = (ctx.caches.stateful_set(etcd), ctx.caches.disruption_budget(etcd))
         else {
@@ -62,7 +63,8 @@ impl EvictionPermits {
     }
 }
 
-/// Removes the annotation. Has to succeed before the budget is deleted: afterwards, nothing else protects the last member.
+/// Removes the permits. This has to succeed before the budget is deleted: afterwards, nothing else protects the last
+/// member.
 pub(crate) async fn withdraw_permits(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
     for pod in list_pods(client, etcd).await? {
         if has_permit(etcd, &pod) {
@@ -92,8 +94,10 @@ async fn annotate(client: &Client, pod: &Pod, volumes: Option<&str>) -> Result<(
     }
 }
 
-/// The spec counts too: while a cluster goes to one member, the caches may still have the budget that was just deleted.
-/// And the budget knows only the Etcd's own pods, while the voters of a cluster that it joins count for the quorum as well.
+/// Whether the budget allows an eviction, and can be trusted to protect the quorum.
+///
+/// It can't while a cluster is scaled to one member, because the cache may still have the budget that was just deleted.
+/// Nor can it during a join, because it doesn't count foreign voters.
 fn may_lose_a_pod(etcd: &Etcd, set: &StatefulSet, budget: &PodDisruptionBudget) -> bool {
     let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
     let needed = budget.spec.as_ref().and_then(|spec| spec.min_available.as_ref());
@@ -103,7 +107,7 @@ fn may_lose_a_pod(etcd: &Etcd, set: &StatefulSet, budget: &PodDisruptionBudget) 
         && matches!(needed, Some(IntOrString::Int(needed)) if ready > Some(*needed))
 }
 
-/// The value for a pod on which nobody has told the autoscaler anything yet.
+/// The value of the permit for a pod that has none of the autoscaler's annotations yet.
 fn missing_permit(pod: &Pod) -> Option<String> {
     let keys = [annotation::SAFE_TO_EVICT, annotation::SAFE_TO_EVICT_LOCAL_VOLUMES];
     let is_decided = keys.iter().any(|key| pod.annotations().contains_key(*key));
@@ -117,8 +121,8 @@ fn has_permit(etcd: &Etcd, pod: &Pod) -> bool {
     found.is_some() && found == disposable_volumes(pod).as_ref() && found != etcd.spec.annotations.get(key)
 }
 
-/// Druid's own volumes on the node's disk, which a new pod fills again. The folder of a Local store has backups, and only
-/// users know what their volumes have, so those go on keeping the node.
+/// The names of Druid's own volumes on the node's disk, which a new pod fills again. Other volumes still keep the node:
+/// the folder of a Local store has backups, and only users know what is in their own volumes.
 fn disposable_volumes(pod: &Pod) -> Option<String> {
     let is_disposable =
         |volume: &&Volume| volume.empty_dir.is_some() && [BIN_VOLUME, TEMP_VOLUME].contains(&&*volume.name);

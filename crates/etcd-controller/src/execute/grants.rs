@@ -1,5 +1,5 @@
-//! The rights by name that the compaction- and the opstask-controller get for the Jobs of an Etcd or a copy. They have no
-//! other right on the Secrets of users.
+//! Grants the compaction-controller and the opstask-controller the rights that they need for the Jobs of an Etcd or of
+//! a copy of backups. Each right names its objects. These controllers have no other right on the Secrets of users.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -38,8 +38,8 @@ pub(crate) struct Grant {
     accounts: BTreeSet<String>,
 }
 
-/// Applies the grant of an Etcd, also of one whose spec isn't applied: its Jobs follow the spec at once. A failure must not
-/// hold up the members, so this only returns when to try again.
+/// Applies the grant of an Etcd, even if its spec isn't applied: its Jobs follow the spec at once. A failure must not
+/// block the reconcile of the members, so this only returns when to try again.
 pub(crate) async fn grant_for_etcd(ctx: StepContext<'_>, etcd: &Etcd) -> Option<Duration> {
     let error = Grant::of_etcd(etcd)
         .apply(ctx.operator, ctx.caches, etcd)
@@ -87,12 +87,13 @@ impl Grant {
                 .filter_map(StoreSpec::secret_name)
                 .map(str::to_owned)
                 .collect(),
-            // The admission policy takes the name of the Job for the account that is made for it.
+            // If an account is created for the Job, the admission policy checks the right under the Job's name.
             accounts: [named.unwrap_or_else(|| labels::value(&names::task_job(task)))].into(),
         }
     }
 
-    /// Only the admission policy of the restricted profile asks for `use`.
+    /// The rules of the Role. The verb `use` is only granted under the restricted profile, whose admission policy asks
+    /// for it.
     fn rules(&self, is_restricted: bool) -> Vec<PolicyRule> {
         let mut rights = vec![("get", "secrets", &self.readable)];
         if is_restricted {
@@ -101,7 +102,7 @@ impl Grant {
                 ("use", "serviceaccounts", &self.accounts),
             ]);
         }
-        // A rule without names would be one for all objects.
+        // A rule without names would grant the right on all objects.
         rights.retain(|(_, _, names)| !names.is_empty());
         let rules = rights
             .into_iter()

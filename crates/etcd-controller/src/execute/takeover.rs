@@ -1,4 +1,19 @@
-//! The writes of a move. Each can be repeated, and the record comes before those that depend on it.
+//! Carries out an operator switch: a takeover from etcd-druid, or a hand-back. `observe/takeover` decides when one is
+//! due, and the rollout replaces the pods. See docs/design/0033-takeover.md.
+//!
+//! # Invariants
+//!
+//! - Each write is idempotent, so an operator switch continues after a crash at any point.
+//! - The record with etcd-druid's template and configuration is saved before the objects are overwritten. Druid can't
+//!   build those, and couldn't hand the cluster back without them.
+//! - While pods of both operators may exist, the objects suit both. A container of etcd-druid may restart at any time.
+//!
+//! # Example
+//!
+//! An Etcd of three members gets the label for a takeover. A pod stores a full snapshot, the record is saved, and Druid
+//! takes over the fields that etcd-druid has written. The StatefulSet gets Druid's template, while the ConfigMap keeps
+//! `etcd.conf.yaml` for the old pods. When the rollout has replaced all three, that file and etcd-druid's rights are
+//! removed, and the record's phase becomes `TakenOver`.
 
 mod conditions;
 mod field_managers;
@@ -15,8 +30,8 @@ use operator::children::{delete, is_controlled_by};
 use serde_json::{Map, Value, json};
 
 use self::{
-    field_managers::{adopt, release_status},
-    objects::for_both,
+    field_managers::{release_status, take_over_fields},
+    objects::for_both_operators,
 };
 use crate::{
     execute::apply,
@@ -43,7 +58,7 @@ use crate::{
 const TAKING_OVER: &str = "Druid's pods replace those of etcd-druid, one at a time";
 const HANDING_BACK: &str = "etcd-druid's pods replace those of Druid, one at a time";
 
-/// What Druid records in a member's Lease. It would be outdated at the next takeover.
+/// What Druid records in a member's Lease. A hand-back removes it, because it would be stale at the next takeover.
 const LEASE_ANNOTATIONS: [&str; 4] = [
     annotation::RAFT_INDEX,
     annotation::RAFT_INDEX_ETCD_UID,
@@ -52,7 +67,7 @@ const LEASE_ANNOTATIONS: [&str; 4] = [
 ];
 
 impl Move {
-    /// Takes the objects one step towards the other operator.
+    /// Takes the next step of the operator switch.
     pub(crate) async fn apply(
         &self,
         ctx: StepContext<'_>,
@@ -60,9 +75,9 @@ impl Move {
         cluster: &ValidatedCluster,
         layout: &Layout,
     ) -> Result<Progress, ReconcileError> {
-        let goes_back = self.record.phase == Phase::HandingBack;
+        let is_hand_back = self.record.phase == Phase::HandingBack;
         if self.needs_snapshot && replicas(&self.set) > 0 {
-            let progress = if goes_back {
+            let progress = if is_hand_back {
                 snapshot::before_hand_back(ctx, etcd).await
             } else {
                 Box::pin(snapshot::before_takeover(ctx, etcd, cluster)).await?
@@ -71,35 +86,36 @@ impl Move {
                 return Ok(progress);
             }
         }
-        if goes_back {
-            // The policy would select etcd-druid's pods too, and keep their operator out.
+        if is_hand_back {
+            // Druid's NetworkPolicy would select etcd-druid's pods too, and keep their operator out.
             Box::pin(apply::network_policy(ctx, etcd, None)).await?;
         }
-        if goes_back && self.has_arrived && is_settled(&self.set) {
-            return Box::pin(self.leave(ctx, etcd)).await;
+        if is_hand_back && self.has_arrived && is_settled(&self.set) {
+            return Box::pin(self.finish_hand_back(ctx, etcd)).await;
         }
-        save(ctx, etcd, &self.record).await?;
-        let is_taken_over = self.has_arrived && !goes_back;
+        save_record(ctx, etcd, &self.record).await?;
+        let is_taken_over = self.has_arrived && !is_hand_back;
         let objects = if is_taken_over {
             build(cluster, layout)?
         } else {
-            for_both(cluster, layout, &self.record)?
+            for_both_operators(cluster, layout, &self.record)?
         };
         if has_template_of_etcd_druid(&self.set) {
             Box::pin(snapshot::delete_pod(ctx, etcd)).await?;
             Box::pin(release_status(ctx.operator, etcd)).await?;
-            Box::pin(adopt_fields(ctx, &objects)).await?;
+            Box::pin(take_over_all_fields(ctx, &objects)).await?;
         }
         Box::pin(apply::objects(ctx, etcd, layout, objects)).await?;
         if is_taken_over {
-            save(ctx, etcd, &self.record.with_phase(Phase::TakenOver)).await?;
+            save_record(ctx, etcd, &self.record.with_phase(Phase::TakenOver)).await?;
         }
-        let step = if goes_back { HANDING_BACK } else { TAKING_OVER };
+        let step = if is_hand_back { HANDING_BACK } else { TAKING_OVER };
         Ok(Progress::UnderWay(step.to_owned()))
     }
 
-    /// Ends a hand-back. The record goes last, when the status has the end: nothing is reported afterwards.
-    async fn leave(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, ReconcileError> {
+    /// Ends a hand-back. The record is deleted last, when the status shows that the operation has ended: without the
+    /// record, Druid reports nothing more.
+    async fn finish_hand_back(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, ReconcileError> {
         let namespace = etcd.namespace_any();
         for member in ctx.caches.etcd_members_of(etcd) {
             delete(ctx.client(), &*member).await?;
@@ -132,19 +148,20 @@ impl Move {
     }
 }
 
-async fn save(ctx: StepContext<'_>, etcd: &Etcd, record: &Record) -> Result<(), ChildError> {
+async fn save_record(ctx: StepContext<'_>, etcd: &Etcd, record: &Record) -> Result<(), ChildError> {
     apply_child(ctx.operator, &ctx.caches.config_maps, &record.config_map(etcd))
         .await
         .map(drop)
 }
 
-/// Of the other objects, an apply replaces all that etcd-druid has written.
-async fn adopt_fields(ctx: StepContext<'_>, objects: &Objects) -> Result<(), ChildError> {
-    adopt(ctx.operator, &objects.config_map).await?;
-    adopt(ctx.operator, &objects.peer_service).await?;
-    adopt(ctx.operator, &objects.client_service).await?;
+/// Takes over etcd-druid's fields where an apply would otherwise merge them with Druid's. In the other objects, an
+/// apply replaces all that etcd-druid has written.
+async fn take_over_all_fields(ctx: StepContext<'_>, objects: &Objects) -> Result<(), ChildError> {
+    take_over_fields(ctx.operator, &objects.config_map).await?;
+    take_over_fields(ctx.operator, &objects.peer_service).await?;
+    take_over_fields(ctx.operator, &objects.client_service).await?;
     if let Some(budget) = &objects.disruption_budget {
-        adopt(ctx.operator, budget).await?;
+        take_over_fields(ctx.operator, budget).await?;
     }
-    adopt(ctx.operator, &objects.stateful_set).await
+    take_over_fields(ctx.operator, &objects.stateful_set).await
 }

@@ -1,5 +1,5 @@
-//! Passes the addresses of new pods on from the status of the Etcd to its members, whose stewards can't read the Etcd. See
-//! docs/design/0049-addresses-of-new-pods.md.
+//! Passes the addresses of new pods on from the status of the Etcd to its members, whose stewards can't read the Etcd.
+//! See docs/design/0049-addresses-of-new-pods.md.
 
 use api::{MemberOrders, OrderChange, PodAddresses, names, steward::path, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::PodSpec;
@@ -16,7 +16,8 @@ use crate::{
     },
 };
 
-/// Annotates the members that have other addresses than the status. A failure holds nothing up: DNS has the addresses soon.
+/// Writes the addresses from the status to each member's record that has other ones. A failure is only logged, because
+/// DNS has the addresses soon.
 pub(crate) async fn pass_on_addresses(ctx: StepContext<'_>, etcd: &Etcd) {
     let (name, now) = (etcd.name_any(), clock::now());
     let summaries = etcd.status.iter().flat_map(|status| &status.members);
@@ -46,8 +47,8 @@ pub(crate) async fn pass_on_addresses(ctx: StepContext<'_>, etcd: &Etcd) {
     }
 }
 
-/// Asks the pods that run, and those to come. A rollout must not find pods sooner than they find each other, or it would
-/// replace the last member that connects them.
+/// Whether all running pods and the template use these addresses. Otherwise a rollout could reach a new pod sooner than
+/// the other members do, and would replace the last member that connects them.
 async fn all_pods_follow_addresses(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     let Some(set) = ctx.caches.stateful_set(etcd) else {
         return false;
@@ -60,7 +61,8 @@ async fn all_pods_follow_addresses(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
                 .is_ok_and(|pods| pods.iter().flat_map(|pod| &pod.spec).all(follows_addresses)))
 }
 
-/// Pods of etcd-druid and of earlier releases have no hosts file that a steward can write, and a pinned steward may leave it alone.
+/// Whether the pod's steward writes the addresses to its hosts file. Pods of etcd-druid and of earlier releases have no
+/// such file, and a pinned steward may be too old to write it.
 fn follows_addresses(pod: &PodSpec) -> bool {
     let mounts = container(pod, names::STEWARD_CONTAINER).and_then(|steward| steward.volume_mounts.as_ref());
     mounts

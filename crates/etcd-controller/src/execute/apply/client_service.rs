@@ -18,7 +18,8 @@ use crate::{
     },
 };
 
-/// Makes the Service lead to the `wanted` endpoints. The rest of it only changes if it could be `built`.
+/// Makes the Service lead to the `wanted` endpoints. `built` is the whole Service, if the spec is valid. Without it,
+/// only the endpoints are patched, so that an invalid Etcd can still hibernate.
 pub(crate) async fn write(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -33,37 +34,41 @@ pub(crate) async fn write(
     let Some(existing) = existing.filter(|own| is_controlled_by(own, etcd) && is_applied(own)) else {
         return Ok(change);
     };
-    // An apply doesn't notice what a patch has added. If it writes, it replaces the selector, but removes no other field.
+    // An apply doesn't undo an earlier patch reliably: it is skipped if the built Service is unchanged, and otherwise
+    // it replaces the selector, but removes no other field. So what still differs is patched.
     let (mut spec, cuts_off) = (Map::new(), wanted == ClientEndpoints::None);
-    let switches = change == Change::None && cuts_off != (endpoints_of(&existing) == ClientEndpoints::None);
+    let cutoff_differs =
+        change == Change::None && cuts_off != (endpoints_of(&existing) == ClientEndpoints::None);
     let mut metadata = json!({"uid": existing.uid()});
-    if switches {
-        let mark = |is_set: bool| json!({NO_PODS.0: (cuts_off && is_set).then_some(NO_PODS.1)});
+    if cutoff_differs {
+        let (key, value) = NO_PODS;
+        let mark = |is_set: bool| json!({key: (cuts_off && is_set).then_some(value)});
+        // Gardener copies the selector into its network policies, so there the mark is a label of the Service.
         let keeps_selector = gardener::derives_policies(existing.annotations());
         metadata["labels"] = mark(keeps_selector);
         spec.insert("selector".to_owned(), mark(!keeps_selector));
     }
-    let publishes = existing
+    let publishes_unready = existing
         .spec
         .as_ref()
         .and_then(|spec| spec.publish_not_ready_addresses)
         == Some(true);
-    let differs = match wanted {
+    let publishing_differs = match wanted {
         ClientEndpoints::None => false,
-        ClientEndpoints::Ready => publishes,
-        ClientEndpoints::All => !publishes && built.is_none(),
+        ClientEndpoints::Ready => publishes_unready,
+        ClientEndpoints::All => !publishes_unready && built.is_none(),
     };
-    if differs {
+    if publishing_differs {
         spec.insert(
             "publishNotReadyAddresses".to_owned(),
-            json!((!publishes).then_some(true)),
+            json!((!publishes_unready).then_some(true)),
         );
     }
     if !spec.is_empty() {
         let fields = json!({"metadata": metadata, "spec": spec});
         match patch(ctx.client(), &existing, &fields, "patch the client Service").await {
             // This failure must not hide the error of the spec.
-            Err(error) if built.is_none() && !switches => {
+            Err(error) if built.is_none() && !cutoff_differs => {
                 let error = error_chain(&error);
                 warn!(error, "the client Service may not lead to the members that serve");
             }

@@ -10,7 +10,10 @@ use kube::ResourceExt as _;
 use operator::pod::pull_secrets;
 
 /// The `wanted` account with the pull secrets that others have added to the `existing` one.
-pub(super) fn keep_those_of_others(existing: &ServiceAccount, wanted: &ServiceAccount) -> ServiceAccount {
+pub(super) fn keep_foreign_pull_secrets(
+    existing: &ServiceAccount,
+    wanted: &ServiceAccount,
+) -> ServiceAccount {
     let (added_before, of_spec) = (recorded(existing), recorded(wanted));
     let mut account = wanted.clone();
     if added_before.is_none() && wanted.image_pull_secrets.is_none() {
@@ -18,7 +21,8 @@ pub(super) fn keep_those_of_others(existing: &ServiceAccount, wanted: &ServiceAc
     }
     let mut all = secrets(existing).to_vec();
     all.retain(|secret| !added_before.iter().flatten().any(|name| *name == secret.name));
-    // The annotation stays when it is empty: without it, the next apply would give up the list, and so remove it.
+    // The annotation stays even when it is empty. Without it, the next apply would give up its ownership of the list,
+    // and the API server would remove the secrets of others too.
     if added_before.is_some() || of_spec.is_some() {
         let mut added = of_spec.unwrap_or_default();
         added.retain(|name| !all.iter().any(|secret| secret.name == *name));
@@ -36,6 +40,7 @@ fn secrets(account: &ServiceAccount) -> &[LocalObjectReference] {
     account.image_pull_secrets.as_deref().unwrap_or_default()
 }
 
+/// The names of the pull secrets that the spec has added, according to the annotation.
 fn recorded(account: &ServiceAccount) -> Option<Vec<&str>> {
     let names = account.annotations().get(PULL_SECRETS)?;
     Some(names.split_terminator(',').collect())

@@ -21,7 +21,8 @@ pub(crate) async fn pass_on_recovery(ctx: StepContext<'_>, etcd: &Etcd) -> Resul
         .map(Box::new)
         .map_or(RecoveryOrder::None, RecoveryOrder::Given);
     let mut members = ctx.caches.members_of(etcd);
-    // After an abort, the others must not start while this one can still complete the new cluster.
+    // The restoring member gets its order first. After an abort, the others must not start on their old data while it
+    // can still complete the new cluster: that would be a split brain.
     members.sort_by_key(|member| !restores(member));
     for member in members {
         if MemberOrders::of(&*member).recovery != wanted {
@@ -38,6 +39,7 @@ pub(crate) async fn pass_on_recovery(ctx: StepContext<'_>, etcd: &Etcd) -> Resul
     Ok(())
 }
 
+/// Whether the member's current order makes it the one that restores the new cluster.
 fn restores(member: &Guarded<EtcdMember>) -> bool {
     let order = MemberOrders::of(member).recovery;
     order

@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 use operator::{Context, account::is_prepared, apply::Change, policy::Profile};
 use serde_json::json;
 
-use super::pull_secrets::keep_those_of_others;
+use super::pull_secrets::keep_foreign_pull_secrets;
 use crate::{
     model::{
         error::ChildError,
@@ -21,6 +21,7 @@ use crate::{
     },
 };
 
+/// Applies the ServiceAccount. Fails if an account of that name exists that is neither the Etcd's nor prepared for it.
 pub(super) async fn apply_service_account(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -36,7 +37,7 @@ pub(super) async fn apply_service_account(
     }
     let wanted = existing.as_ref().map_or_else(
         || wanted.clone(),
-        |existing| keep_those_of_others(existing, wanted),
+        |existing| keep_foreign_pull_secrets(existing, wanted),
     );
     match existing.filter(|existing| ownership(existing, &wanted).is_err()) {
         None => apply_child(ctx.operator, &ctx.caches.service_accounts, &wanted).await,
@@ -53,6 +54,7 @@ pub(super) async fn apply_service_account(
                     .warning(etcd, "Reconcile", policy_met::WOULD_REFUSE, note)
                     .await;
             }
+            // The trial Etcd of an adoption must change nothing that outlasts it.
             let change = if etcd.trial_for().is_some() {
                 Change::None
             } else {

@@ -1,4 +1,4 @@
-//! Writes the two objects that have the members' [setup](crate::objects::setup): the ConfigMap first, then the StatefulSet.
+//! Writes the two objects with the members' [setup](crate::objects::setup): the ConfigMap first, then the StatefulSet.
 
 use api::{
     AppliedState, MemberOrders,
@@ -26,8 +26,8 @@ use crate::{
     },
 };
 
-/// Adapts the built objects to the pods that exist, and to an earlier rollback. An outdated cache could lose the setup that has
-/// served, or undo a rollback, so the objects are read if anything is about to change.
+/// Adapts the built objects to the pods that exist, and to an earlier rollback. A stale cache could lose the setup that
+/// has served, or undo a rollback, so the objects are read from the API server if anything is about to change.
 pub(super) async fn carry_over(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -69,13 +69,13 @@ pub(super) async fn carry_over(
         compat::keep_steward_file(&mut wanted_config, config);
         Ok::<_, ReconcileError>((wanted_config, wanted_set))
     };
-    let mut adapted = adapt(&config, set.as_deref())?;
-    if !is_applied(&adapted.0, &adapted.1)
+    let (mut adapted_config, mut adapted_set) = adapt(&config, set.as_deref())?;
+    if !is_applied(&adapted_config, &adapted_set)
         && let (Some(config), set) = read(ctx, etcd).await?
     {
-        adapted = adapt(&config, set.as_ref())?;
+        (adapted_config, adapted_set) = adapt(&config, set.as_ref())?;
     }
-    (objects.config_map, objects.stateful_set) = adapted;
+    (objects.config_map, objects.stateful_set) = (adapted_config, adapted_set);
     let (config, template) = (&objects.config_map, setup::template_id(&objects.stateful_set));
     for member in &mut objects.members {
         order_options(member, config, template);
@@ -86,7 +86,8 @@ pub(super) async fn carry_over(
     Ok(())
 }
 
-/// Orders the options that the newest pods get. After a rollback those aren't the spec's, and a switch of TLS would wait for ever.
+/// Sets the hash in a member's orders to that of the options which the newest pods get. After a rollback those aren't
+/// the spec's options, and a switch of TLS would wait for ever for the member to report the spec's hash.
 fn order_options(record: &mut impl Resource, config: &ConfigMap, template: Option<&str>) {
     let hash = setup::options_hash(config, template, &record.name_any());
     if MemberOrders::of(record).config_hash.is_some() && hash.is_some() {
@@ -129,8 +130,10 @@ pub(crate) async fn rewrite_set(ctx: StepContext<'_>, set: StatefulSet) -> Resul
     rewrite(ctx, StatefulSet { status: None, ..set }).await
 }
 
-/// Uses server-side apply, and not a patch: the next apply of the spec has to own what it is to remove.
+/// Writes an object with server-side apply, and not with a patch: the next apply of the spec can only remove fields
+/// that it owns.
 async fn rewrite<K: Child>(ctx: StepContext<'_>, mut object: K) -> Result<(), ReconcileError> {
+    // With the old hash, the next apply of the spec would take the object for unchanged, and be skipped.
     object.annotations_mut().remove(APPLIED_HASH);
     let read = std::mem::take(Resource::meta_mut(&mut object));
     *object.meta_mut() = ObjectMeta {
@@ -147,7 +150,9 @@ async fn rewrite<K: Child>(ctx: StepContext<'_>, mut object: K) -> Result<(), Re
         .map_err(|error| ReconcileError::Child(error.into()))
 }
 
-/// A cluster that has no quorum and no fault is starting.
+/// Whether the applied setup is unfit to roll back to: no cluster has formed with it, a member crashes, faults keep the
+/// cluster from its quorum, or the template is etcd-druid's. A cluster without a quorum and without a fault is just
+/// starting, and doesn't count.
 fn is_failing(ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> bool {
     let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
     let members = ctx.caches.formed_members(etcd);
@@ -166,11 +171,14 @@ fn is_failing(ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> bool {
     members.is_empty() || crashes || (has_fault && !has_quorum) || has_template_of_etcd_druid(set)
 }
 
+/// Whether old pods can keep their settings while new pods get others. If not, all pods get the newest settings at
+/// once.
 fn separates_templates(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     let members = ctx.caches.formed_members(etcd);
     let lacks = |capability: Capability| capability.lacked_by(&members).is_some();
     // A new pod with a pinned steward may read the common files, and fail with the old settings.
     let stays_too_old = etcd.spec.steward_image().is_some() && lacks(Capability::ReadTemplateFiles);
-    // No pod is replaced before the oldest stewards have restarted their etcd with the newest options.
+    // A rollout waits until stewards that can't yield to it have restarted their etcd with the newest options. So those
+    // stewards have to get these options in their old pods.
     !members.is_empty() && !stays_too_old && !lacks(Capability::YieldToRollouts)
 }

@@ -37,8 +37,9 @@ use crate::{
 /// How long to wait until the StatefulSet is gone. Kubernetes releases its pods first, usually within a second.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Records what users have requested, and marks a template that only Druid has changed: that waits for the maintenance
-/// window. The cache may lack what the last change of the spec has brought, so the StatefulSet is read if it seems to differ.
+/// Records what users have requested, and marks a template that only Druid has changed, so that its rollout waits for
+/// the maintenance window. A stale cache could make a user's edit look like such an update, so the StatefulSet is read
+/// from the API server before it is marked.
 pub(super) async fn mark_update(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -57,8 +58,8 @@ pub(super) async fn mark_update(
     Ok(())
 }
 
-/// Applies the StatefulSet. The class and the size of its volumes can't be changed, so for them it is created again, and at once:
-/// without a StatefulSet, lost pods don't come back.
+/// Applies the StatefulSet. The class and the size of its volumes are immutable, so to change them it is deleted
+/// without its pods. It is created again in the same call, because lost pods don't come back meanwhile.
 pub(super) async fn write(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -69,7 +70,8 @@ pub(super) async fn write(
             let action = "end the rolling updates of the StatefulSet";
             patch(ctx.client(), &*existing, &fields, action).await?;
         }
-        // Other volumes than those of the spec may come from an outdated cache, and the API server refuses them then.
+        // Only delete it for the volumes of the spec. Other ones may come from a stale cache, and the API server
+        // refuses their apply.
         if storage(wanted) != storage(&existing)
             && storage(wanted) == Storage::wanted_by(&etcd.spec).ok()
             && let Deletion::Pending = delete_without_pods(ctx.operator, &existing).await?
@@ -80,7 +82,7 @@ pub(super) async fn write(
     apply_child(ctx.operator, &ctx.caches.stateful_sets, wanted).await
 }
 
-/// Ends a hibernation for which no StatefulSet can be applied.
+/// Scales the StatefulSet to 0 with a patch. This completes a hibernation while no StatefulSet can be applied.
 pub(crate) async fn stop_pods(ctx: StepContext<'_>, set: &StatefulSet) -> Result<(), RequestError> {
     let fields = json!({"metadata": {"uid": set.uid()}, "spec": {"replicas": 0}});
     patch(ctx.client(), set, &fields, "scale the StatefulSet to 0").await
@@ -93,6 +95,7 @@ pub(crate) async fn hand_back(ctx: StepContext<'_>, set: &StatefulSet) -> Result
     patch(ctx.client(), set, &fields, "hand the StatefulSet back").await
 }
 
+/// Deletes the StatefulSet, leaves its pods running, and waits up to [`DELETION_TIMEOUT`] until it is gone.
 async fn delete_without_pods(context: &Context, existing: &StatefulSet) -> Result<Deletion, RequestError> {
     let (name, uid) = (existing.name_any(), existing.uid().unwrap_or_default());
     let params = DeleteParams {
@@ -106,7 +109,7 @@ async fn delete_without_pods(context: &Context, existing: &StatefulSet) -> Resul
     info!(name, "creating the StatefulSet again for other volumes");
     let api = |client| Api::<StatefulSet>::namespaced(client, &existing.namespace_any());
     match api(context.client.clone()).delete(&name, &params).await {
-        // A finalizer holds it until its pods are released.
+        // A finalizer keeps the StatefulSet until its pods are orphaned.
         Ok(answer) if answer.as_ref().left().is_some() => {
             let gone = await_condition(api(context.watch_client.clone()), &name, is_deleted(&uid));
             match timeout(DELETION_TIMEOUT, gone).await {

@@ -10,11 +10,13 @@ use service::clock;
 
 use crate::{model::error::ReconcileError, objects::context::StepContext, observe::takeover::Findings};
 
-/// Owns the conditions `TakenOver` and `SoleOperator`, which are also written while the rest of the status is still etcd-druid's.
+/// The field manager of the conditions `TakenOver` and `SoleOperator`. They have their own, because they are also
+/// written while the rest of the status is still etcd-druid's.
 const FIELD_MANAGER: &str = "etcd-controller-takeover";
 
 impl Findings {
-    /// Writes `TakenOver`, from which the other controllers learn of a move before it changes anything.
+    /// Writes the conditions, and an Event if a reason has changed. The other controllers learn of an operator switch
+    /// from `TakenOver`, so this has to come before the switch changes anything.
     pub(crate) async fn publish(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), ReconcileError> {
         if let Some(record) = &self.outdated_record {
             delete(ctx.client(), record).await?;

@@ -18,8 +18,8 @@ use crate::{
     },
 };
 
-/// Adopts the fields of the object that has the name of `wanted`, if there is one.
-pub(super) async fn adopt<K: Child>(context: &Context, wanted: &K) -> Result<(), ChildError> {
+/// Makes this controller the manager of etcd-druid's fields in the object with the name of `wanted`, if that exists.
+pub(super) async fn take_over_fields<K: Child>(context: &Context, wanted: &K) -> Result<(), ChildError> {
     let Some(mut live) = read(context, wanted).await? else {
         return Ok(());
     };
@@ -42,7 +42,8 @@ pub(super) async fn adopt<K: Child>(context: &Context, wanted: &K) -> Result<(),
     Ok(())
 }
 
-/// Ends etcd-druid's share in the status of the Etcd, so that Druid's controllers can remove members and conditions.
+/// Removes the managers that have written the Etcd's status without server-side apply, as etcd-druid does. Otherwise
+/// Druid's controllers couldn't remove members and conditions.
 pub(super) async fn release_status(context: &Context, etcd: &Etcd) -> Result<(), ChildError> {
     let Some(live) = read(context, etcd).await? else {
         return Ok(());
@@ -67,18 +68,19 @@ async fn set_managers<K: Child>(
     Ok(patch(&context.client, live, &fields, &action).await?)
 }
 
-/// The entries with those of the operators merged into one of `manager`. `None` if there is nothing to merge.
+/// Merges the entries of etcd-druid and of `manager` into one of `manager`, and keeps all others. `None` if there is
+/// nothing to merge.
 fn merged(entries: &[ManagedFieldsEntry], manager: &str) -> Option<Vec<ManagedFieldsEntry>> {
     let is_own = |entry: &ManagedFieldsEntry| {
         entry.manager.as_deref() == Some(manager) && entry.operation.as_deref() == Some("Apply")
     };
-    let (adopted, mut others): (Vec<_>, Vec<_>) = entries
+    let (to_merge, mut others): (Vec<_>, Vec<_>) = entries
         .iter()
         .cloned()
-        .partition(|entry| is_own(entry) || is_theirs(entry));
-    let first = adopted.iter().find(|entry| !is_own(entry))?;
+        .partition(|entry| is_own(entry) || counts_as_etcd_druid(entry));
+    let first = to_merge.iter().find(|entry| !is_own(entry))?;
     let mut all = json!({});
-    for FieldsV1(fields) in adopted.iter().filter_map(|entry| entry.fields_v1.as_ref()) {
+    for FieldsV1(fields) in to_merge.iter().filter_map(|entry| entry.fields_v1.as_ref()) {
         unite(&mut all, fields);
     }
     others.push(ManagedFieldsEntry {
@@ -90,8 +92,9 @@ fn merged(entries: &[ManagedFieldsEntry], manager: &str) -> Option<Vec<ManagedFi
     Some(others)
 }
 
-/// Besides etcd-druid, whoever has created the object counts, such as a backup tool, and whoever has edited its pods.
-fn is_theirs(entry: &ManagedFieldsEntry) -> bool {
+/// Whether an entry is treated as etcd-druid's. That includes whoever has created the object, such as a backup tool,
+/// and whoever has edited its pod template.
+fn counts_as_etcd_druid(entry: &ManagedFieldsEntry) -> bool {
     entry.manager.as_deref() == Some("etcd-druid")
         || entry.fields_v1.as_ref().is_some_and(|FieldsV1(fields)| {
             fields["f:metadata"]["f:labels"][format!("f:{}", labels::MANAGED_BY)].is_object()
@@ -99,6 +102,7 @@ fn is_theirs(entry: &ManagedFieldsEntry) -> bool {
         })
 }
 
+/// Adds a set of managed fields to `all`.
 fn unite(all: &mut Value, fields: &Value) {
     for (key, below) in fields.as_object().into_iter().flatten() {
         match all.get_mut(key) {

@@ -13,8 +13,9 @@ use crate::{
     observe::takeover::record::{Phase, Record},
 };
 
-/// Druid's objects, with what etcd-druid's pods need, and with the pod template of the move's destination.
-pub(super) fn for_both(
+/// Builds Druid's objects, and adds what etcd-druid's pods need. The pod template is that of the operator which gets
+/// the cluster.
+pub(super) fn for_both_operators(
     cluster: &ValidatedCluster,
     layout: &Layout,
     record: &Record,
@@ -26,14 +27,15 @@ pub(super) fn for_both(
         ..layout.clone()
     };
     objects.role = rbac::role(cluster, &with_leases);
-    // Up to v0.43, it starts no etcd of a larger cluster without reading the StatefulSet.
+    // Up to v0.43, etcd-backup-restore reads the StatefulSet before it starts the etcd of a cluster with several
+    // members.
     let name = objects.stateful_set.name_any();
     let reads = rbac::rule("apps", "statefulsets", &["get"], Some(&[name]));
     objects.role.rules.get_or_insert_default().push(reads);
     objects.snapshot_leases = members::snapshot_leases(cluster, &with_leases);
     objects.service_account.automount_service_account_token = Some(true);
-    // It reads this file again whenever a container restarts.
-    let file = EncodeError::yaml(CONFIG_FILE, &their_config(cluster, layout, record))?;
+    // etcd-backup-restore reads this file again whenever a container restarts.
+    let file = EncodeError::yaml(CONFIG_FILE, &etcd_druid_config(cluster, layout, record))?;
     objects
         .config_map
         .data
@@ -46,8 +48,9 @@ pub(super) fn for_both(
     Ok(objects)
 }
 
-/// The recorded configuration. On the way back, the cluster may have other members and a larger database.
-fn their_config(cluster: &ValidatedCluster, layout: &Layout, record: &Record) -> Map<String, Value> {
+/// etcd-druid's configuration file, as it was recorded at the takeover. For a hand-back, the members and the quota are
+/// brought up to date, because they may have changed under Druid.
+fn etcd_druid_config(cluster: &ValidatedCluster, layout: &Layout, record: &Record) -> Map<String, Value> {
     let mut options = record.config.clone();
     if record.phase == Phase::HandingBack {
         let members = (0..layout.replicas).map(|ordinal| config::member(cluster, ordinal));

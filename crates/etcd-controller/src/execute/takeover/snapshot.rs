@@ -1,5 +1,7 @@
-//! The full snapshot before a move. Before a takeover there is no steward, so a pod takes it. That also shows that the
-//! steward's image runs, and works with the cluster's certificates and store, before a member depends on it.
+//! Takes the full snapshot before an operator switch.
+//!
+//! Before a takeover there is no steward, so a separate pod takes it. That also shows that the steward's image runs,
+//! and works with the cluster's certificates and store, before a member depends on it.
 
 use std::time::Duration;
 
@@ -28,12 +30,12 @@ use crate::{
     objects::{build::config::member, context::StepContext, diagnose::pod_fault, requests::get},
 };
 
-/// When a pod that has failed or doesn't start is replaced.
+/// How long a snapshot pod that has failed or doesn't start is kept before it is replaced.
 const REPEAT_AFTER: Duration = Duration::from_mins(1);
-/// An older snapshot is that of a takeover that was called off.
+/// How long a snapshot counts. An older one is left from a takeover that was called off, and is taken again.
 const VALID_FOR: Duration = Duration::from_mins(10);
 
-/// Starts or polls the pod. Done if the snapshot is stored, or none is required.
+/// Starts or polls the snapshot pod. Returns `Done` if the snapshot is stored, or none is required.
 pub(super) async fn before_takeover(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -109,7 +111,8 @@ async fn existing_pod(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Option<Pod>, 
     Ok(pod.filter(|pod| is_controlled_by(pod, etcd)))
 }
 
-/// This controller has no rights on Jobs, so it starts a bare pod, and repeats it by itself.
+/// Starts the snapshot pod. This controller has no rights on Jobs, so it is a bare pod, which [`before_takeover`]
+/// replaces after a failure.
 async fn start_pod(
     ctx: StepContext<'_>,
     etcd: &Etcd,
