@@ -19,7 +19,7 @@ impl<'a> Chain<'a> {
         self.base.into_iter().chain(self.deltas.iter().copied())
     }
 
-    /// Whether, by the names, its usable snapshots lead to this revision without a gap.
+    /// Whether the chain's usable snapshots lead to `revision` without a gap, judged by their names.
     pub(crate) fn reaches(&self, revision: i64) -> bool {
         let usable = self.snapshots().filter(|stored| stored.is_usable()).enumerate();
         let links: Vec<_> = usable.map(|(index, stored)| stored.name.to_ref(index)).collect();

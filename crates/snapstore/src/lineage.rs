@@ -1,12 +1,30 @@
-//! Which cluster has replaced which. Every restore, rewind and recovery makes a cluster with a new ID, while volumes and
-//! snapshots of the earlier one remain. See docs/design/0013-restored-clusters.md.
+//! Decides which cluster has replaced which.
+//!
+//! Every restore, rewind and recovery makes a cluster with a new ID, while the volumes and snapshots of the earlier one
+//! remain. A member's start-up, the restore plan, the backup owner and retention all use these comparisons to tell the
+//! current data from abandoned data. See docs/design/0013-restored-clusters.md.
+//!
+//! # Invariants
+//!
+//! - No two clusters replace each other, and none replaces itself. Otherwise neither would count as current.
+//! - If only one of two lineages names the other cluster, that decides their order, whatever the clocks say. Revisions
+//!   never decide, because an abandoned cluster may have the higher ones.
+//! - A cluster of another Etcd isn't replaced if it has stored a snapshot since the new one began. It is still in use,
+//!   and the new one is only a copy of it.
+//!
+//! # Example
+//!
+//! Cluster `a` is rewound, which makes cluster `b` with the lineage `[b, a]`. Later all volumes are lost, and a restore
+//! makes `c` with `[c, b, a]`. If a volume of `a` turns up, the lineage shows that it is abandoned, even after
+//! retention has deleted all snapshots of `a` and `b`. Now a second Etcd is given the same prefix, and restores `d`
+//! from the backups of `c`. As soon as `c` stores another snapshot, `d` doesn't count as its replacement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// A lineage forgets the oldest clusters beyond this number.
+/// The maximum length of a lineage. The oldest clusters are dropped first.
 const MAX_CLUSTERS: usize = 32;
 
 /// The ID of a cluster, followed by those of the clusters that it has replaced, directly or not. Empty if nothing is
@@ -24,7 +42,7 @@ impl Lineage {
         std::iter::once(cluster).chain(ancestors).collect()
     }
 
-    /// All that `known` says about an existing cluster. Lineages of other clusters are ignored.
+    /// Merges the lineages in `known` that belong to `cluster`. Lineages of other clusters are ignored.
     pub fn of<'a>(cluster: &'a str, known: impl IntoIterator<Item = &'a Self>) -> Self {
         let own = known.into_iter().filter(|known| known.cluster() == Some(cluster));
         let ancestors = own.flat_map(Self::replaced).map(String::as_str);
@@ -39,18 +57,19 @@ impl Lineage {
         self.0.get(1..).unwrap_or_default()
     }
 
-    /// Whether the history of `cluster` was abandoned for this one.
+    /// Whether this cluster has replaced `cluster`, directly or not.
     pub fn replaces(&self, cluster: &str) -> bool {
         self.replaced().iter().any(|replaced| replaced == cluster)
     }
 
-    /// Such a lineage says no more than a cluster ID, and needn't be stored.
+    /// Whether the lineage has no ancestors. It then says no more than the cluster ID, and needn't be stored.
     pub fn replaces_nothing(&self) -> bool {
         self.replaced().is_empty()
     }
 }
 
-/// Ends before the first text that can't be an ID: stores and volumes aren't trusted, and the IDs are shown to users.
+/// Drops duplicates, and stops at the first string that isn't a cluster ID. Lineages come from untrusted stores and
+/// volumes, and are shown to users.
 impl<'a> FromIterator<&'a str> for Lineage {
     fn from_iter<I: IntoIterator<Item = &'a str>>(ids: I) -> Self {
         let is_id =
@@ -73,7 +92,7 @@ impl From<Lineage> for Vec<String> {
     }
 }
 
-/// What manifests below one prefix say about the cluster that their snapshots were taken of.
+/// What the manifests below one prefix say about one cluster: its lineage, its Etcd, and when it stored snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Origin {
     /// Cluster ID, in hexadecimal digits.
@@ -81,13 +100,13 @@ pub struct Origin {
     pub lineage: Lineage,
     /// UID of the Etcd that has run the cluster last. Manifests of release 304eeaf have none.
     pub etcd_uid: Option<String>,
-    /// UIDs of deleted Etcds that have run it before, on the same volumes.
+    /// UIDs of deleted Etcds that ran the cluster before, on the same volumes.
     pub earlier_uids: BTreeSet<String>,
     /// `<namespace>/<name>` of the Etcd.
     pub etcd: Option<String>,
     /// Since when the cluster stores its backups below this prefix.
     pub since: Timestamp,
-    /// When its newest snapshot was taken.
+    /// When the cluster's newest snapshot was taken.
     pub until: Timestamp,
 }
 
@@ -105,7 +124,7 @@ impl Origin {
         clusters.into_values().collect()
     }
 
-    /// Adds what another manifest says about the same cluster.
+    /// Adds what another manifest says about the same cluster. Where they name different Etcds, the newer one wins.
     pub fn merge(&mut self, mut other: Self) {
         if other.until >= self.until {
             std::mem::swap(self, &mut other);
@@ -131,27 +150,30 @@ impl Origin {
         self.etcd_uid.is_some() && self.etcd_uid == other.etcd_uid
     }
 
-    /// Orders all clusters below a prefix, in the same way for each of them.
+    /// Whether this cluster began to use the prefix after `other`. The ID breaks ties, so all clusters below a prefix
+    /// agree on one total order.
     pub fn came_after(&self, other: &Self) -> bool {
         (self.since, &self.cluster) > (other.since, &other.cluster)
     }
 
-    /// Whether the history of `other` was abandoned for this cluster's. Never true in both directions.
+    /// Whether the timeline of `other` was abandoned for this cluster. Never true in both directions.
     pub fn replaces(&self, other: &Self) -> bool {
-        let names = self.lineage.replaces(&other.cluster);
-        let follows = if names == other.lineage.replaces(&self.cluster) {
-            // Releases up to 0.2.0 wrote no lineage.
+        let names_other = self.lineage.replaces(&other.cluster);
+        let follows = if names_other == other.lineage.replaces(&self.cluster) {
+            // The lineages don't decide, usually because releases up to 0.2.0 wrote none. The later cluster then
+            // follows the earlier one if they are of the same Etcd, or if the earlier one names no Etcd.
             self.came_after(other) && (self.is_related_to(other) || other.etcd_uid.is_none())
         } else {
-            names
+            names_other
         };
-        // An Etcd that was given the prefix of a running one restores its backups, and is only a copy of it.
+        // An Etcd that is given the prefix of a running one restores its backups too, but is only a copy. The original
+        // shows that by storing further snapshots.
         let has_ended = self.is_of_same_etcd(other) || other.until <= self.since;
         self.cluster != other.cluster && follows && has_ended
     }
 
-    /// Whether a restore may choose this one of `clusters`: none has replaced it. Of clusters of one Etcd that went on side
-    /// by side, the one with the newest snapshot counts.
+    /// Whether a restore may choose this cluster, because none of `clusters` has replaced it. If two clusters of one
+    /// Etcd ran side by side and neither replaced the other, only the one with the newest snapshot is current.
     pub fn is_current_among(&self, clusters: &[Self]) -> bool {
         let is_replaced = |cluster: &Self| clusters.iter().any(|other| other.replaces(cluster));
         let outlasts =
@@ -159,14 +181,15 @@ impl Origin {
         !is_replaced(self) && !clusters.iter().any(outlasts)
     }
 
-    /// The one of an Etcd's `clusters` that has replaced the others.
+    /// The current one of an Etcd's `clusters`. If several or none are current, the one of those that began last.
     pub fn latest(clusters: &[Self]) -> Option<&Self> {
         clusters
             .iter()
             .max_by_key(|cluster| (cluster.is_current_among(clusters), cluster.since))
     }
 
-    /// Whether both clusters are of one Etcd, which may have been created again in between.
+    /// Whether both clusters belong to the same Etcd, by name or by UID. The name also matches if the Etcd was deleted
+    /// and created again.
     fn is_related_to(&self, other: &Self) -> bool {
         (self.etcd.is_some() && self.etcd == other.etcd) || self.uids().any(|uid| other.was_run_by(uid))
     }
@@ -218,7 +241,7 @@ mod tests {
 
     #[test]
     fn a_cluster_replaces_only_what_its_etcd_has_given_up() {
-        for (what, old, new, expected) in [
+        for (what, etcd_of_old, new, expected) in [
             ("a late clock", "x/1", origin("b a", "x/1", 5, 6), true),
             ("no lineage", "/1", origin("b", "/1", 15, 40), true),
             ("created again", "x/1", origin("b", "x/2", 30, 40), true),
@@ -228,7 +251,7 @@ mod tests {
             ("another Etcd", "x/1", origin("b", "y/2", 30, 40), false),
             ("an upload", "x/1", origin("b", "/", 30, 40), false),
         ] {
-            let old = origin("a", old, 10, 20);
+            let old = origin("a", etcd_of_old, 10, 20);
             assert_eq!(
                 (new.replaces(&old), old.replaces(&new)),
                 (expected, false),
@@ -239,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_that_was_taken_up_again_stays_the_latest() {
+    fn a_timeline_that_was_resumed_stays_the_latest() {
         let mut stored = vec![origin("a", "/1", 10, 20), origin("b a", "/1", 30, 40)];
         for expected in ["b", "a"] {
             let clusters = Origin::by_cluster(stored.clone());

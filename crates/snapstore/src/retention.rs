@@ -1,22 +1,43 @@
-//! Decides which objects of a store to delete, by which rule, and until when the others are kept. The backup owner, the
-//! copy to a second store, `prune` and `explain` all ask [`plan`]. docs/reference/retention.md has the rules.
+//! Decides which objects of a store to delete, and by which rule and until when the others are kept.
+//!
+//! The backup owner, the copy to a second store, `prune` and `explain` all call [`plan`], and [`collect()`] carries out
+//! its decisions. docs/reference/retention.md describes the rules for users.
+//!
+//! # Invariants
+//!
+//! - The newest verified full snapshot stays, with all snapshots after it. While the present cluster has no verified
+//!   one, no snapshot is deleted: a full snapshot that was never read back may not restore.
+//! - A snapshot stays as long as any later delta of its chain does. Otherwise that delta would be useless.
+//! - An unscheduled full snapshot never displaces a scheduled one. Otherwise a script that causes many snapshots could
+//!   push out a week of backups in minutes.
+//! - A prefix may be shared, so objects with unknown names are never deleted. Nor are snapshots whose manifests name
+//!   another Etcd, provided that [`Rules::cluster`] is set.
+//! - A timeline that a restore has abandoned stays whole for a week, because only it has the writes that were undone.
+//!
+//! # Example
+//!
+//! The limit is one full snapshot, and the window for point-in-time recovery is 24 hours. The store has verified,
+//! scheduled full snapshots at revisions 100 (Monday 06:00), 200 (Monday 12:00) and 300 (Tuesday 12:00), with deltas in
+//! between. On Tuesday at 13:00, the chain of 300 stays because it is the newest. The chain of 200 is beyond the limit,
+//! but stays because a restore to Monday 13:00 needs it. The chain of 100 was superseded 25 hours ago, so it is
+//! deleted: first its deltas, from the newest to the oldest, and then its full snapshot.
 
 mod chains;
 mod collect;
 mod decision;
 mod fulls;
-mod histories;
 mod manifests;
 mod policy;
 mod rule;
 #[cfg(test)]
 mod tests;
+mod timelines;
 
 use std::collections::HashSet;
 
 use jiff::Timestamp;
 
-use self::{chains::Planner, decision::Disposition, histories::Histories, policy::LEFTOVER_AGE};
+use self::{chains::Planner, decision::Disposition, policy::LEFTOVER_AGE, timelines::Timelines};
 pub use self::{
     chains::{MIN_KEYS, is_key_loss},
     collect::{DeletionFailure, RetentionSummary, collect},
@@ -31,10 +52,12 @@ use crate::{
     store::Object,
 };
 
-/// Decides about all objects of a store: first the Etcd's snapshots by chains, then the others. `is_verified` tells
-/// whether a full snapshot may replace those before it. Pure.
+/// Returns a decision for each object of a store: first for the Etcd's own snapshots, chain by chain, then for the
+/// rest. Does no I/O.
 ///
-/// Delete in reverse order, so that the rest of each chain can be restored at any time.
+/// `is_verified` tells whether a full snapshot is known to be good, so that it may replace those before it.
+///
+/// Callers must delete in reverse order, so that what remains of a chain can be restored even if they are interrupted.
 pub fn plan<'a>(
     listing: &'a Listing,
     manifests: &Manifests,
@@ -42,22 +65,24 @@ pub fn plan<'a>(
     is_verified: impl Fn(&StoredSnapshot) -> bool,
     now: Timestamp,
 ) -> Vec<Decision<'a>> {
-    let Histories { mut own, foreign } = Histories::new(listing, manifests, rules, now);
-    let off = (rules.policy.fulls == KeepFulls::All).then_some(Disposition::keep(Rule::RetentionOff, None));
-    for history in &mut own {
-        history.hold = off.or(history.hold);
+    let Timelines { mut own, foreign } = Timelines::new(listing, manifests, rules, now);
+    let retention_off =
+        (rules.policy.fulls == KeepFulls::All).then_some(Disposition::keep(Rule::RetentionOff, None));
+    for timeline in &mut own {
+        timeline.retained = retention_off.or(timeline.retained);
     }
     let planner = Planner {
         policy: &rules.policy,
         manifests,
-        without_base: without_base(listing),
+        without_base: decide_deltas_without_base(listing),
         now,
     };
     let mut decisions = planner.decide(&own, is_verified);
     decisions.extend(foreign.into_iter().map(|(stored, kept)| kept.on_snapshot(stored)));
     let orphans = listing.orphaned_manifests.iter().map(|orphan| &orphan.object);
     for object in orphans.chain(listing.chunks.iter().map(|chunk| &chunk.object)) {
-        decisions.push(off.unwrap_or_else(|| leftover(object, now)).on(object));
+        let disposition = retention_off.unwrap_or_else(|| decide_leftover(object, now));
+        decisions.push(disposition.on(object));
     }
     for unknown in &listing.unknown {
         decisions.push(Disposition::keep(Rule::NotUnderstood, None).on(&unknown.object));
@@ -65,12 +90,12 @@ pub fn plan<'a>(
     decisions
 }
 
-/// The snapshots that [`plan`] takes for the Etcd's own.
+/// Returns the snapshots that [`plan`] treats as the Etcd's own, in all of its timelines.
 pub fn own_snapshots(listing: &Listing, manifests: &Manifests, rules: &Rules, now: Timestamp) -> Listing {
-    let own = Histories::new(listing, manifests, rules, now).own;
+    let own = Timelines::new(listing, manifests, rules, now).own;
     let mut snapshots: Vec<_> = own
         .into_iter()
-        .flat_map(|history| history.snapshots)
+        .flat_map(|timeline| timeline.snapshots)
         .cloned()
         .collect();
     snapshots.sort_by(|a, b| a.name.cmp(&b.name));
@@ -91,7 +116,8 @@ pub(crate) fn without_expired(listing: &Listing, decisions: &[Decision<'_>]) -> 
     rest
 }
 
-fn leftover(object: &Object, now: Timestamp) -> Disposition {
+/// Decides about a chunk, or a manifest without a snapshot. Only its age shows that no upload still needs it.
+fn decide_leftover(object: &Object, now: Timestamp) -> Disposition {
     match object
         .last_modified
         .and_then(|time| time.checked_add(LEFTOVER_AGE).ok())
@@ -101,8 +127,9 @@ fn leftover(object: &Object, now: Timestamp) -> Disposition {
     }
 }
 
-/// Deltas that follow no full snapshot may depend on one with an unknown compression.
-fn without_base(listing: &Listing) -> Disposition {
+/// Decides about deltas that have no full snapshot before them. They are useless, unless their full snapshot is in the
+/// store with a compression suffix that this release doesn't know.
+fn decide_deltas_without_base(listing: &Listing) -> Disposition {
     let is_snapshot = |unknown: &UnknownObject| matches!(unknown.reason, NameError::Compression(_));
     if listing.unknown.iter().any(is_snapshot) {
         Disposition::keep(Rule::AfterUnknownFull, None)

@@ -1,4 +1,6 @@
-//! Decides about the chains of an Etcd. Each rule can only add to what is kept.
+//! Applies the rules of retention to the chains of an Etcd.
+//!
+//! Each chain starts out marked for deletion, and each rule can only add to what is kept.
 
 use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
@@ -6,29 +8,30 @@ use jiff::Timestamp;
 use super::{
     decision::{Action, Decision, Disposition},
     fulls::{self, Full},
-    histories::History,
     manifests::Manifests,
     policy::Policy,
     rule::Rule,
+    timelines::Timeline,
 };
 use crate::{
     chain::{self, Chain},
     listing::StoredSnapshot,
 };
 
-/// Below this number of keys, any loss is plausible.
+/// If fewer keys than this are expected, no drop in their number counts as a loss.
 pub const MIN_KEYS: i64 = 100;
 
-/// Whether a full snapshot has so few of the expected keys that deltas or a person have to account for the rest.
+/// Whether a full snapshot has less than half of the expected keys. Deltas must then show that the rest was deleted, or
+/// a person must accept the loss. See docs/design/0019-full-snapshots-that-lost-keys.md.
 pub fn is_key_loss(expected: i64, found: i64) -> bool {
     expected >= MIN_KEYS && found.saturating_mul(2) < expected
 }
 
-/// A chain, with what the rules so far say about it.
+/// A chain, and what the rules that were applied so far say about its full snapshot and its deltas.
 struct Candidate<'a> {
     chain: Chain<'a>,
-    /// The position of its history.
-    history: usize,
+    /// The index of the chain's timeline.
+    timeline: usize,
     full: Disposition,
     deltas: Disposition,
 }
@@ -49,17 +52,18 @@ pub(super) struct Planner<'p> {
 }
 
 impl Planner<'_> {
+    /// Decides about all snapshots of `timelines`. The decisions for a chain are adjacent, and in ascending order.
     pub(super) fn decide<'a>(
         &self,
-        histories: &[History<'a>],
+        timelines: &[Timeline<'a>],
         is_verified: impl Fn(&StoredSnapshot) -> bool,
     ) -> Vec<Decision<'a>> {
         let (mut candidates, mut unusable) = (Vec::new(), Vec::new());
-        for (history, History { snapshots, .. }) in histories.iter().enumerate() {
+        for (timeline, Timeline { snapshots, .. }) in timelines.iter().enumerate() {
             let (chains, others) = chain::group(snapshots.iter().copied(), StoredSnapshot::is_usable);
-            unusable.extend(others.into_iter().map(|stored| (history, stored)));
+            unusable.extend(others.into_iter().map(|stored| (timeline, stored)));
             candidates.extend(chains.into_iter().map(|chain| Candidate {
-                history,
+                timeline,
                 full: Disposition::delete(Rule::NoFullBefore),
                 deltas: chain.base.map_or(self.without_base, |_| {
                     Disposition::delete(Rule::DeltaRetentionOver)
@@ -67,48 +71,52 @@ impl Planner<'_> {
                 chain,
             }));
         }
-        let is_present = |history: usize| history + 1 == histories.len();
+        let is_present = |timeline: usize| timeline + 1 == timelines.len();
         let verified: Vec<_> = candidates
             .iter()
-            .filter(|candidate| is_present(candidate.history))
+            .filter(|candidate| is_present(candidate.timeline))
             .filter_map(|candidate| candidate.chain.base)
             .filter(|base| is_verified(base))
             .collect();
-        // Without manifests, the newest by time may be of a new cluster, whose revisions have started at 1 again.
+        // The newest verified full snapshot is determined both by revision and by time, and both are protected. In a
+        // store without manifests, they differ if a new cluster has started again at revision 1.
         let by_time = verified
             .iter()
             .max_by_key(|base| (base.taken_at(), base.name.created_on));
-        let protect = |history: usize, stored: &StoredSnapshot| {
-            histories[history]
-                .hold
+        // Returns the rule, if any, that keeps a snapshot regardless of the policy.
+        let protect = |timeline: usize, stored: &StoredSnapshot| {
+            timelines[timeline]
+                .retained
                 .or_else(|| match verified.last().zip(by_time) {
                     None => Some(Disposition::keep(Rule::NoVerifiedChain, None)),
                     Some((by_revision, by_time)) => {
                         let is_newer = stored.name >= by_revision.name
                             || stored.name.created_on >= by_time.name.created_on;
-                        (is_present(history) && is_newer)
+                        (is_present(timeline) && is_newer)
                             .then_some(Disposition::keep(Rule::NewestChain, None))
                     }
                 })
         };
 
+        // The order matters: the window may end at the oldest full snapshot that the policy keeps, and the evidence
+        // that is needed depends on all full snapshots that stay.
         self.keep_by_policy(&mut candidates);
         self.keep_window(&mut candidates);
         for candidate in &mut candidates {
             let protected = candidate
                 .chain
                 .base
-                .and_then(|base| protect(candidate.history, base));
+                .and_then(|base| protect(candidate.timeline, base));
             candidate.full = candidate.full.or_kept(protected);
         }
-        self.keep_explanations(&mut candidates);
+        self.keep_key_loss_evidence(&mut candidates);
 
         let mut decisions = Vec::new();
         for candidate in &candidates {
-            decisions.extend(self.snapshots(candidate, |stored| protect(candidate.history, stored)));
+            decisions.extend(self.decide_chain(candidate, |stored| protect(candidate.timeline, stored)));
         }
-        for (history, stored) in unusable {
-            let disposition = protect(history, stored).unwrap_or(Disposition::delete(Rule::Unusable));
+        for (timeline, stored) in unusable {
+            let disposition = protect(timeline, stored).unwrap_or(Disposition::delete(Rule::Unusable));
             decisions.push(
                 disposition
                     .unless_locked(&stored.object, self.now)
@@ -118,6 +126,7 @@ impl Planner<'_> {
         decisions
     }
 
+    /// Applies the policy for full snapshots to all timelines together, in the order in which the snapshots were taken.
     fn keep_by_policy(&self, candidates: &mut [Candidate<'_>]) {
         let mut by_age: Vec<_> = candidates
             .iter_mut()
@@ -140,7 +149,11 @@ impl Planner<'_> {
         }
     }
 
-    /// A chain answers for all times until a later full snapshot was taken, however long before that its last delta was.
+    /// Keeps each chain that a point-in-time recovery within the window may need.
+    ///
+    /// A chain is needed for all times until the next full snapshot was taken, even if the cluster was idle and the
+    /// last delta is much older. So it expires one window after that full snapshot or its last delta, whichever is
+    /// later.
     fn keep_window(&self, candidates: &mut [Candidate<'_>]) {
         let names_cluster = |candidate: &Candidate<'_>| {
             candidate
@@ -153,6 +166,7 @@ impl Planner<'_> {
         let beyond_limit = first_kept
             .filter(|_| self.policy.limit_cuts_window())
             .unwrap_or(0);
+        // Going from the newest chain to the oldest, this is the earliest time of any later full snapshot.
         let mut superseded_at = None;
         for (at, candidate) in candidates.iter_mut().enumerate().skip(beyond_limit).rev() {
             let last_delta = candidate.chain.deltas.iter().map(|delta| delta.taken_at()).max();
@@ -162,7 +176,8 @@ impl Planner<'_> {
                 .filter(|until| *until > self.now);
             candidate
                 .keep_whole(until.map(|until| Disposition::keep(Rule::WithinDeltaRetention, Some(until))));
-            // A member's restore passes over a full snapshot that somebody has taken by hand.
+            // Once manifests name clusters, a full snapshot that names none, such as one taken by hand, supersedes
+            // nothing: a member's restore doesn't use it.
             if names_cluster(candidate) || first_named.is_none_or(|first| at < first) {
                 let taken_at = candidate.chain.base.map(StoredSnapshot::taken_at);
                 superseded_at = superseded_at.into_iter().chain(taken_at).min();
@@ -170,12 +185,16 @@ impl Planner<'_> {
         }
     }
 
-    /// Keeps what accounts for a drop in the number of keys between two kept full snapshots. Without that, the later one
-    /// would look as if etcd had lost them, and retention would stop for good.
-    fn keep_explanations(&self, candidates: &mut [Candidate<'_>]) {
-        let explains = Disposition::keep(Rule::ExplainsFewerKeys, None);
-        // The position of the last kept full snapshot, and its number of keys.
+    /// Keeps the evidence that a drop in the number of keys between two kept full snapshots was intended: the full
+    /// snapshot with which a person accepted it, or else the chains in between, whose deltas have the deletions.
+    ///
+    /// The result of that comparison isn't stored. Without the evidence, the later full snapshot would look as if etcd
+    /// had lost the keys, and retention would stop for good.
+    fn keep_key_loss_evidence(&self, candidates: &mut [Candidate<'_>]) {
+        let as_evidence = Disposition::keep(Rule::ExplainsFewerKeys, None);
+        // The index of the last kept full snapshot, and its number of keys.
         let mut previous: Option<(usize, i64)> = None;
+        // The most keys that a kept full snapshot has had since the last accepted loss.
         let mut most_keys = 0;
         for at in 0..candidates.len() {
             let Some(summary) = candidates[at]
@@ -187,14 +206,15 @@ impl Planner<'_> {
             };
             let Some(keys) = summary.keys else { continue };
             if summary.fewer_keys_accepted && is_key_loss(most_keys, keys) {
-                candidates[at].full = candidates[at].full.or_kept(Some(explains));
+                candidates[at].full = candidates[at].full.or_kept(Some(as_evidence));
                 most_keys = keys;
             } else if !candidates[at].full.is_kept() {
                 continue;
             } else if let Some((from, _)) = previous.filter(|(_, before)| is_key_loss(*before, keys)) {
-                // The last of these deltas may have been stored after the full snapshot, and count as its chain.
+                // The range includes the later chain: the last delta with deletions may have been stored after the
+                // later full snapshot, and is then grouped with it.
                 for between in &mut candidates[from..=at] {
-                    between.keep_whole((!between.deltas.is_kept()).then_some(explains));
+                    between.keep_whole((!between.deltas.is_kept()).then_some(as_evidence));
                 }
             }
             previous = Some((at, keys));
@@ -202,13 +222,14 @@ impl Planner<'_> {
         }
     }
 
-    /// Decides about each snapshot of a chain, so that none is deleted before those that need it.
-    fn snapshots<'a>(
+    /// Decides about each snapshot of a chain. A snapshot stays if any later one is kept or locked, since a restore of
+    /// that one needs it.
+    fn decide_chain<'a>(
         &self,
         candidate: &Candidate<'a>,
         protect: impl Fn(&StoredSnapshot) -> Option<Disposition>,
     ) -> Vec<Decision<'a>> {
-        // Set when a later snapshot is kept, to the time until which it is.
+        // `Some(until)` once a later snapshot stays. `until` is `None` if no end is known.
         let mut needed = None;
         let mut decisions = Vec::new();
         for snapshot in candidate.chain.snapshots().rev() {

@@ -1,4 +1,4 @@
-//! Deletes what the retention plan says.
+//! Deletes the objects that the retention plan has marked for deletion.
 
 use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
@@ -35,14 +35,17 @@ pub struct DeletionFailure {
     pub error: Error,
 }
 
-/// Carries out the decisions about the objects of `store`, and aborts unfinished uploads.
+/// Carries out `decisions`, which must be in the order of [`plan`](super::plan), and aborts stale uploads.
+///
+/// Each chain is deleted from its newest snapshot to its oldest. If a delta can't be deleted, the snapshots before it
+/// stay too, so that it can still be restored.
 pub async fn collect(
     store: &dyn ObjectStore,
     decisions: &[Decision<'_>],
     now: Timestamp,
 ) -> RetentionSummary {
     let mut summary = RetentionSummary::default();
-    // Whether a later snapshot of the chain was to be deleted and still exists.
+    // Whether a later delta of the current chain is locked, or couldn't be deleted.
     let mut is_needed = false;
     for decision in decisions.iter().rev() {
         let stays = match decision.action {
@@ -75,6 +78,7 @@ pub async fn collect(
     summary
 }
 
+/// Deletes an object. A delete marker counts as success: the bucket's lifecycle rules remove the data.
 async fn expire(store: &dyn ObjectStore, object: &Object) -> Result<(), Error> {
     match store.delete(object).await {
         Err(error) if error.is_left_to_lifecycle() => Ok(()),
@@ -83,7 +87,7 @@ async fn expire(store: &dyn ObjectStore, object: &Object) -> Result<(), Error> {
 }
 
 impl RetentionSummary {
-    /// Returns whether the object was deleted.
+    /// Deletes an object and then its manifest, and counts the result. Returns whether the object was deleted.
     async fn delete(&mut self, store: &dyn ObjectStore, decision: &Decision<'_>) -> bool {
         let Decision {
             object,

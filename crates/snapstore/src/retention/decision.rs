@@ -12,7 +12,7 @@ use crate::{listing::StoredSnapshot, name::SnapshotName, store::Object};
 pub enum Action {
     Keep,
     Delete,
-    /// Delete when the store doesn't protect the object any more.
+    /// The object is due for deletion, but the store's object lock still forbids that.
     Locked,
 }
 
@@ -30,7 +30,7 @@ pub struct Decision<'a> {
     pub until: Option<Timestamp>,
 }
 
-/// A decision without its object.
+/// A [`Decision`] that isn't attached to an object yet, so that it can apply to several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Disposition {
     pub(super) action: Action,
@@ -79,7 +79,8 @@ impl Disposition {
         self.action == Action::Keep
     }
 
-    /// Adds another rule that may keep the object. The one that keeps it longer counts.
+    /// Combines this with `other`, which must keep the object if it is set. Keeping wins over deleting, and of two
+    /// rules that keep the object, the one that keeps it longer wins.
     pub(super) fn or_kept(self, other: Option<Self>) -> Self {
         let end = |kept: &Self| kept.until.unwrap_or(Timestamp::MAX);
         other
@@ -87,6 +88,7 @@ impl Disposition {
             .unwrap_or(self)
     }
 
+    /// Turns a deletion into [`Action::Locked`] while the object is immutable.
     pub(super) fn unless_locked(self, object: &Object, now: Timestamp) -> Self {
         match object.immutable_until.filter(|until| *until > now) {
             Some(until) if self.action == Action::Delete => Self {

@@ -1,5 +1,7 @@
-//! The policies for full snapshots. Each applies separately to scheduled snapshots, to unscheduled ones, and to those
-//! whose cause isn't known, so that only the schedule moves the oldest one forward.
+//! The policies for full snapshots: `LimitBased` and `Exponential`.
+//!
+//! A policy applies separately to three groups: scheduled snapshots, unscheduled ones, and those whose manifest doesn't
+//! say. So a burst of unscheduled snapshots can't shorten how far the backups reach back.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +27,7 @@ pub(super) struct Full {
     pub(super) scheduled: Option<bool>,
 }
 
-/// Decides about each snapshot. `fulls` ascend by time.
+/// Returns a disposition for each of `fulls`, which must be sorted by time, the oldest first.
 pub(super) fn dispositions(fulls: &[Full], policy: &Policy, now: Timestamp) -> Vec<Disposition> {
     match policy.fulls {
         KeepFulls::LimitBased => limit_based(
@@ -37,26 +39,28 @@ pub(super) fn dispositions(fulls: &[Full], policy: &Policy, now: Timestamp) -> V
     }
 }
 
-/// The positions of the snapshots with this cause.
-fn ranks(fulls: &[Full], scheduled: Option<bool>) -> impl DoubleEndedIterator<Item = usize> {
-    (0..fulls.len()).filter(move |rank| fulls[*rank].scheduled == scheduled)
+/// The indices of the snapshots in one of the three groups, the oldest first.
+fn indices(fulls: &[Full], scheduled: Option<bool>) -> impl DoubleEndedIterator<Item = usize> {
+    (0..fulls.len()).filter(move |index| fulls[*index].scheduled == scheduled)
 }
 
+/// Keeps the newest `limit` snapshots of each group, but none that is older than `limit` scheduled ones.
 fn limit_based(fulls: &[Full], limit: usize) -> Vec<Disposition> {
     let mut dispositions = vec![Disposition::delete(Rule::OverLimit); fulls.len()];
-    // The places that the schedule hasn't filled yet go to the oldest snapshots.
-    let filled = fulls.len() - ranks(fulls, Some(false)).count();
-    for rank in ranks(fulls, Some(false)).take(limit.saturating_sub(filled)) {
-        dispositions[rank] = Disposition::keep(Rule::ReachesFurthest, None);
+    // Until the other two groups have `limit` snapshots together, the free places go to the oldest unscheduled ones. A
+    // young cluster thus keeps its first snapshot, however many unscheduled ones follow.
+    let places_taken = fulls.len() - indices(fulls, Some(false)).count();
+    for index in indices(fulls, Some(false)).take(limit.saturating_sub(places_taken)) {
+        dispositions[index] = Disposition::keep(Rule::ReachesFurthest, None);
     }
-    let oldest = ranks(fulls, Some(true)).nth_back(limit - 1).unwrap_or(0);
+    let cutoff = indices(fulls, Some(true)).nth_back(limit - 1).unwrap_or(0);
     for cause in [Some(true), Some(false), None] {
-        for rank in ranks(fulls, cause)
+        for index in indices(fulls, cause)
             .rev()
             .take(limit)
-            .filter(|rank| *rank >= oldest)
+            .filter(|index| *index >= cutoff)
         {
-            dispositions[rank] = Disposition::keep(Rule::WithinLimit, None);
+            dispositions[index] = Disposition::keep(Rule::WithinLimit, None);
         }
     }
     dispositions
@@ -85,32 +89,33 @@ impl Period {
     }
 }
 
+/// Keeps the last snapshot of each hour, day or week, depending on its age. See [`KeepFulls::Exponential`].
 fn exponential(fulls: &[Full], now: Timestamp) -> Vec<Disposition> {
     let utc = |time: Timestamp| time.to_zoned(TimeZone::UTC);
     let now = utc(now);
     let periods = |full: &Full| Period::all_of(&utc(full.taken_at)).map(|period| (full.scheduled, period));
+    // The index of the last snapshot in each group and period: later entries overwrite earlier ones.
     let last: BTreeMap<_, usize> = fulls
         .iter()
         .enumerate()
-        .flat_map(|(rank, full)| periods(full).map(|period| (period, rank)))
+        .flat_map(|(index, full)| periods(full).map(|period| (period, index)))
         .collect();
-    // Without unscheduled snapshots this one would be the newest, and stay at any age.
-    let anchor = ranks(fulls, Some(true))
+    // If there were no unscheduled snapshots, this one would be the newest, which stays at any age. Taking unscheduled
+    // snapshots must not make it expire.
+    let kept_at_any_age = indices(fulls, Some(true))
         .next_back()
-        .or_else(|| ranks(fulls, None).next_back())
+        .or_else(|| indices(fulls, None).next_back())
         .unwrap_or(0);
-    let disposition = |(rank, full): (usize, &Full)| {
+    let disposition = |(index, full): (usize, &Full)| {
         let created = utc(full.taken_at);
-        let own = decide(
-            &created,
-            &now,
-            periods(full).map(|period| last.get(&period) == Some(&rank)),
-        );
-        if rank == anchor {
+        let [hour, day, week] = periods(full).map(|period| last.get(&period) == Some(&index));
+        let own = decide_by_age(&created, &now, LastOf { hour, day, week });
+        if index == kept_at_any_age {
             Disposition::keep(Rule::ReachesFurthest, None)
-        } else if rank == 0 && full.scheduled == Some(false) {
-            // The first snapshot of a cluster is unscheduled, and the next one of its hour must not replace it.
-            let alone = decide(&created, &now, [true; 3]);
+        } else if index == 0 && full.scheduled == Some(false) {
+            // The first snapshot of a cluster is unscheduled, and the next one in the same hour must not replace it. So
+            // it stays as long as it would if it were the only one.
+            let alone = decide_by_age(&created, &now, LastOf::ALL);
             own.or_kept(
                 alone
                     .is_kept()
@@ -123,14 +128,30 @@ fn exponential(fulls: &[Full], now: Timestamp) -> Vec<Disposition> {
     fulls.iter().enumerate().map(disposition).collect()
 }
 
-/// The last argument: whether the snapshot is the last one of its hour, of its day and of its week.
-fn decide(created: &Zoned, now: &Zoned, [of_hour, of_day, of_week]: [bool; 3]) -> Disposition {
+/// The periods in which a snapshot is the last one of its group.
+#[derive(Clone, Copy)]
+struct LastOf {
+    hour: bool,
+    day: bool,
+    week: bool,
+}
+
+impl LastOf {
+    const ALL: Self = Self {
+        hour: true,
+        day: true,
+        week: true,
+    };
+}
+
+/// Keeps a snapshot if it is of the current hour, or the last one of the period that applies at its age.
+fn decide_by_age(created: &Zoned, now: &Zoned, last_of: LastOf) -> Disposition {
     let midnight_after = |days: i64| {
         let day = created.date().saturating_add((days + 1).days());
         day.to_zoned(TimeZone::UTC).ok().map(|time| time.timestamp())
     };
     // The last snapshot of a week is also the last one of its day.
-    let until = match (of_day, of_week) {
+    let until = match (last_of.day, last_of.week) {
         (_, true) => midnight_after(MAX_WEEKLY_AGE),
         (true, false) => midnight_after(MAX_DAILY_AGE),
         (false, false) => midnight_after(0),
@@ -139,9 +160,9 @@ fn decide(created: &Zoned, now: &Zoned, [of_hour, of_day, of_week]: [bool; 3]) -
     let this_hour = age <= 0 && created.hour() >= now.hour();
     let next_hour = || now.timestamp().as_second().div_euclid(3600) * 3600 + 3600;
     let (is_kept, kept, dropped) = match age {
-        i64::MIN..=0 => (of_hour, Rule::LastOfHour, Rule::NewerInSameHour),
-        1..=MAX_DAILY_AGE => (of_day, Rule::LastOfDay, Rule::NewerInSameDay),
-        _ if age <= MAX_WEEKLY_AGE => (of_week, Rule::LastOfWeek, Rule::NewerInSameWeek),
+        i64::MIN..=0 => (last_of.hour, Rule::LastOfHour, Rule::NewerInSameHour),
+        1..=MAX_DAILY_AGE => (last_of.day, Rule::LastOfDay, Rule::NewerInSameDay),
+        _ if age <= MAX_WEEKLY_AGE => (last_of.week, Rule::LastOfWeek, Rule::NewerInSameWeek),
         _ => (false, Rule::LastOfWeek, Rule::OlderThanFiveWeeks),
     };
     match is_kept {

@@ -1,4 +1,4 @@
-//! What retention needs from the manifests of a store, kept between runs so that each is read once.
+//! A cache of what retention needs from the manifests of a store, so that each manifest is read only once.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, btree_map};
 
@@ -16,14 +16,14 @@ use crate::{
 
 const MAX_CONCURRENT_READS: usize = 16;
 
-/// Whose each snapshot is, and why it was taken.
+/// For each snapshot, the cluster that it belongs to and why it was taken; and for each cluster, its [`Origin`].
 #[derive(Debug, Clone, Default)]
 pub struct Manifests {
     snapshots: HashMap<SnapshotName, Summary>,
     clusters: BTreeMap<String, Cluster>,
 }
 
-/// A part of [`SnapshotMetadata`]. A day has thousands of deltas.
+/// The part of [`SnapshotMetadata`] that retention uses. It is kept small, because a day can have thousands of deltas.
 #[derive(Debug, Clone)]
 pub(super) struct Summary {
     pub(super) cluster: Option<String>,
@@ -35,12 +35,14 @@ pub(super) struct Summary {
 #[derive(Debug, Clone)]
 struct Cluster {
     origin: Origin,
-    /// Where a cluster has signed manifests, only they say what it has replaced: others may be forged.
+    /// Whether `origin` comes from signed manifests. If so, unsigned ones don't change it: a forged lineage could make
+    /// retention delete the snapshots of another cluster.
     is_signed: bool,
 }
 
 impl Manifests {
-    /// Follows a new listing of `store`. The manifests of deltas are read only where several clusters may have some.
+    /// Updates the cache for a new listing of `store`. The manifests of deltas are skipped if all full snapshots name
+    /// the same cluster.
     pub async fn refresh(&mut self, store: &SnapshotStore, listing: &Listing) -> Result<()> {
         self.forget_unlisted(listing);
         self.read(store, listing, SnapshotKind::Full).await?;
@@ -50,12 +52,12 @@ impl Manifests {
         Ok(())
     }
 
-    /// Adds a manifest that the caller has read.
+    /// Adds a manifest that the caller has read. It counts as unsigned.
     pub fn insert(&mut self, name: SnapshotName, metadata: &SnapshotMetadata) {
         self.add(name, metadata, false);
     }
 
-    /// The ID of the cluster that has replaced the others of the Etcd with this UID, or of any Etcd.
+    /// The ID of the latest cluster of the Etcd with this UID, or, for `None`, of all clusters. See [`Origin::latest`].
     pub fn latest_cluster(&self, etcd_uid: Option<&str>) -> Option<String> {
         let own: Vec<_> = self
             .origins()

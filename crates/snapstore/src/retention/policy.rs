@@ -1,4 +1,4 @@
-//! What users ask of retention, and what they get if they ask for nothing.
+//! The settings of retention, and their defaults.
 
 use std::time::Duration;
 
@@ -7,13 +7,14 @@ const DEFAULT_WINDOW: Duration = Duration::from_hours(24);
 /// Age at which the remains of unfinished uploads are deleted.
 pub(super) const LEFTOVER_AGE: Duration = Duration::from_hours(24);
 
-/// By which policy whose snapshots are deleted.
+/// The policy, and whose snapshots it applies to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules {
     pub policy: Policy,
-    /// ID of the Etcd's present cluster. `None` takes all snapshots for one history, as in a store without manifests.
+    /// ID of the Etcd's present cluster. With `None`, all snapshots form one timeline, as in a store without manifests.
     pub cluster: Option<String>,
-    /// Nobody watches who else writes to a second store, so only snapshots that name the Etcd are deleted there.
+    /// In a second store, only snapshots whose manifests name the Etcd are deleted, because no backup owner checks
+    /// whether another cluster writes there.
     pub is_second_store: bool,
 }
 
@@ -23,7 +24,7 @@ pub struct Policy {
     pub fulls: KeepFulls,
     /// The limit of [`KeepFulls::LimitBased`].
     pub max_backups: Option<u32>,
-    /// How far back any second can be restored.
+    /// The window for point-in-time recovery: how far back any second can be restored.
     pub delta_retention: Option<Duration>,
 }
 
@@ -42,7 +43,10 @@ pub enum KeepFulls {
 }
 
 impl Policy {
-    /// How long a superseded chain stays. Names have whole seconds, so it also answers for the second in which the next one began.
+    /// How long a chain stays after the next full snapshot has superseded it.
+    ///
+    /// Times in names are rounded down to seconds, so a restore to the second of that full snapshot still needs the
+    /// older chain. Hence the extra second.
     pub(super) fn window(&self) -> Duration {
         let wanted = self.delta_retention.unwrap_or(DEFAULT_WINDOW);
         if wanted.is_zero() {
@@ -52,8 +56,8 @@ impl Policy {
         }
     }
 
-    /// Whether the window ends at the oldest full snapshot within the limit: a default doesn't override what the user
-    /// has set.
+    /// Whether the window ends at the oldest full snapshot within the limit. That is so if the user has set the limit
+    /// but not the window: the default window must not keep more than the user has asked for.
     pub(super) fn limit_cuts_window(&self) -> bool {
         self.fulls == KeepFulls::LimitBased && self.max_backups.is_some() && self.delta_retention.is_none()
     }

@@ -4,12 +4,12 @@ use std::fmt;
 
 use serde::Serialize;
 
-/// Why an object is kept or deleted.
+/// Why an object is kept or deleted. The `Display` text explains each rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Rule {
     NewestChain,
-    /// The serialized name is API.
+    /// The serialized name differs, because it is part of the API and can't change.
     #[serde(rename = "noProvenChain")]
     NoVerifiedChain,
     RetentionOff,

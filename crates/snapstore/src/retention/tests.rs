@@ -103,6 +103,11 @@ fn outcome(listing: &Listing, policy: &Policy) -> Vec<(i64, Action, Rule)> {
     named.collect()
 }
 
+fn is_in_newest_chain((_, _, rule): &(i64, Action, Rule)) -> bool {
+    *rule == NewestChain
+}
+
+/// The creation times of the snapshots that aren't deleted.
 fn kept(listing: &Listing, policy: &Policy, now: i64) -> Vec<i64> {
     let decisions = plan(listing, policy, |_| true, time(now));
     let kept = decisions.into_iter().filter(|d| d.action != Action::Delete);
@@ -117,8 +122,8 @@ fn limit_based_keeps_a_fixed_number() {
         let outcome = outcome(&hourly, &limit(limit_to));
         let kept: Vec<_> = outcome
             .iter()
-            .filter(|o| o.1 == Action::Keep)
-            .map(|o| o.0)
+            .filter(|(_, action, _)| *action == Action::Keep)
+            .map(|(revision, ..)| *revision)
             .collect();
         assert_eq!(
             kept,
@@ -134,7 +139,7 @@ fn limit_based_keeps_a_fixed_number() {
 #[test]
 fn exponential_keeps_hours_days_and_weeks() {
     let times = (0..45 * 48).map(|n| NOW - n * HOUR / 2);
-    let history = fulls_at(times);
+    let listed = fulls_at(times);
     let hour = |hour: i64| NOW - NOW % DAY + hour * HOUR + HOUR / 2;
     let mut expected = vec![
         // The last Sundays that are more than 7 days ago, none more than 35 days ago.
@@ -161,7 +166,7 @@ fn exponential_keeps_hours_days_and_weeks() {
     // Today: the last of each hour, and all of the current one.
     expected.extend((0..13).map(hour));
     expected.extend([hour(13) - HOUR / 2, hour(13)]);
-    assert_eq!(kept(&history, &EXPONENTIAL, NOW), expected);
+    assert_eq!(kept(&listed, &EXPONENTIAL, NOW), expected);
 }
 
 /// With hourly collections there are still weekly snapshots. Periods that are relative to the present would
@@ -174,8 +179,8 @@ fn exponential_keeps_weekly_snapshots_over_time() {
         if hour % 6 == 0 {
             times.push(now);
         }
-        let history = fulls_at(times);
-        times = kept(&history, &EXPONENTIAL, now);
+        let listed = fulls_at(times);
+        times = kept(&listed, &EXPONENTIAL, now);
     }
     let today = NOW + 70 * DAY;
     let days_ago: Vec<_> = times.iter().map(|t| today / DAY - t / DAY).collect();
@@ -189,14 +194,14 @@ fn exponential_keeps_weekly_snapshots_over_time() {
 
 #[test]
 fn kept_snapshots_are_deleted_at_the_announced_time() {
-    let history = fulls_at((0..40).map(|n| NOW - n * 7 * HOUR));
+    let listed = fulls_at((0..40).map(|n| NOW - n * 7 * HOUR));
     let policy = EXPONENTIAL;
-    for decision in plan(&history, &policy, |_| true, time(NOW)) {
+    for decision in plan(&listed, &policy, |_| true, time(NOW)) {
         let (Action::Keep, Some(until)) = (decision.action, decision.until) else {
             continue;
         };
         let is_kept = |now| {
-            let later = plan(&history, &policy, |_| true, time(now));
+            let later = plan(&listed, &policy, |_| true, time(now));
             later.iter().find(|d| d.name == decision.name).unwrap().action == Action::Keep
         };
         let until = until.as_second();
@@ -213,8 +218,8 @@ fn names_from_the_future_do_not_share_one_hour() {
         full.object.last_modified = Some(time(NOW - (5 - day) * DAY));
         full
     });
-    let history = listing(days);
-    assert_eq!(kept(&history, &EXPONENTIAL, NOW).len(), 5);
+    let listed = listing(days);
+    assert_eq!(kept(&listed, &EXPONENTIAL, NOW).len(), 5);
 }
 
 /// A later cluster with lower revisions doesn't count as older than a snapshot with a name from the future.
@@ -224,19 +229,19 @@ fn keeps_the_newest_chain_after_a_name_from_the_future() {
         snapshot.object.last_modified = Some(time(at));
         snapshot
     };
-    let history = listing([
+    let listed = listing([
         stored_at(full(5000, NOW + 30 * DAY), NOW - 9 * DAY),
         stored_at(full(10, NOW - 3 * HOUR), NOW - 3 * HOUR),
         stored_at(delta(11, 20, NOW - 2 * HOUR), NOW - 2 * HOUR),
     ]);
-    let outcome = outcome(&history, &limit(1));
-    assert!(outcome.iter().all(|o| o.2 == NewestChain), "{outcome:?}");
+    let outcome = outcome(&listed, &limit(1));
+    assert!(outcome.iter().all(is_in_newest_chain), "{outcome:?}");
 }
 
 /// Three chains, the newest with deltas, and a delta without a full snapshot.
 #[test]
 fn deltas_are_deleted_with_their_chain() {
-    let history = || {
+    let listed = || {
         [
             delta(40, 50, NOW - 9 * HOUR),
             full(100, NOW - 8 * HOUR),
@@ -253,7 +258,7 @@ fn deltas_are_deleted_with_their_chain() {
             delta_retention: Some(Duration::from_hours(retention_hours)),
             ..limit(2)
         };
-        let outcome = outcome(&listing(history()), &policy);
+        let outcome = outcome(&listing(listed()), &policy);
         outcome.iter().map(|(_, _, rule)| *rule).collect::<Vec<_>>()
     };
     assert_eq!(
@@ -300,24 +305,24 @@ fn keeps_the_newest_restorable_chain() {
         ..newest()
     };
     for bad in [empty, excluded] {
-        let history = listing(good.clone().into_iter().chain([bad, delta(121, 130, NOW)]));
-        let outcome = outcome(&history, &limit(1));
-        assert!(outcome.iter().all(|o| o.2 == NewestChain), "{outcome:?}");
+        let listed = listing(good.clone().into_iter().chain([bad, delta(121, 130, NOW)]));
+        let outcome = outcome(&listed, &limit(1));
+        assert!(outcome.iter().all(is_in_newest_chain), "{outcome:?}");
     }
-    let history = listing(good.into_iter().chain([newest()]));
+    let listed = listing(good.into_iter().chain([newest()]));
     let is_verified = |snapshot: &StoredSnapshot| snapshot.name.last_revision != 120;
-    let decisions = plan(&history, &limit(1), is_verified, time(NOW));
+    let decisions = plan(&listed, &limit(1), is_verified, time(NOW));
     assert!(
         decisions.iter().all(|d| d.action == Action::Keep),
         "{decisions:?}"
     );
-    let decisions = plan(&history, &limit(1), |_| false, time(NOW));
+    let decisions = plan(&listed, &limit(1), |_| false, time(NOW));
     assert!(
         decisions.iter().all(|d| d.rule == NoVerifiedChain),
         "{decisions:?}"
     );
-    // It is deleted once there is a newer one.
-    let history = listing([
+    // An excluded full snapshot is deleted once there is a newer one.
+    let listed = listing([
         StoredSnapshot {
             excluded: true,
             ..newest()
@@ -325,7 +330,7 @@ fn keeps_the_newest_restorable_chain() {
         full(130, NOW),
     ]);
     assert_eq!(
-        outcome(&history, &limit(5)),
+        outcome(&listed, &limit(5)),
         [(130, Action::Keep, NewestChain), (120, Action::Delete, Unusable)]
     );
 }
@@ -333,14 +338,14 @@ fn keeps_the_newest_restorable_chain() {
 /// A compacted full snapshot is newer than deltas with later revisions.
 #[test]
 fn keeps_deltas_after_a_compacted_full_snapshot() {
-    let history = listing([
+    let listed = listing([
         full(100, NOW - 9 * HOUR),
         delta(101, 200, NOW - 3 * HOUR),
         delta(201, 300, NOW - 2 * HOUR),
         full(200, NOW - HOUR),
     ]);
     assert_eq!(
-        outcome(&history, &limit(1)),
+        outcome(&listed, &limit(1)),
         [
             (100, Action::Delete, OverLimit),
             (200, Action::Delete, DeltaRetentionOver),
@@ -360,9 +365,9 @@ fn keeps_the_newest_snapshots_of_old_and_new_clusters() {
         delta(11, 20, NOW - 2 * HOUR),
         full(20, NOW - HOUR),
     ];
-    let history = listing(old.into_iter().chain(new));
+    let listed = listing(old.into_iter().chain(new));
     assert_eq!(
-        outcome(&history, &limit(1)),
+        outcome(&listed, &limit(1)),
         [
             (10, Action::Delete, OverLimit),
             (20, Action::Delete, DeltaRetentionOver),
@@ -377,14 +382,14 @@ fn keeps_the_newest_snapshots_of_old_and_new_clusters() {
 fn keeps_what_locked_snapshots_need() {
     let mut locked = delta(101, 110, NOW - 7 * HOUR);
     locked.object.immutable_until = Some(time(NOW + HOUR));
-    let history = listing([
+    let listed = listing([
         full(100, NOW - 8 * HOUR),
         locked,
         delta(111, 120, NOW - 6 * HOUR),
         full(120, NOW - 5 * HOUR),
     ]);
     assert_eq!(
-        outcome(&history, &limit(1)),
+        outcome(&listed, &limit(1)),
         [
             (100, Action::Keep, NeededByLater),
             (110, Action::Locked, DeltaRetentionOver),
@@ -408,14 +413,14 @@ fn deletes_old_chunks_but_no_unknown_objects() {
             },
         }
     };
-    let mut history = listing([delta(5, 8, NOW - 9 * HOUR), full(100, NOW - 8 * HOUR)]);
-    history.chunks = vec![chunk(Some(25 * HOUR)), chunk(Some(23 * HOUR)), chunk(None)];
-    let rules = |history: &Listing| {
-        let decisions = plan(history, &limit(1), |_| true, time(NOW));
+    let mut listed = listing([delta(5, 8, NOW - 9 * HOUR), full(100, NOW - 8 * HOUR)]);
+    listed.chunks = vec![chunk(Some(25 * HOUR)), chunk(Some(23 * HOUR)), chunk(None)];
+    let rules = |listed: &Listing| {
+        let decisions = plan(listed, &limit(1), |_| true, time(NOW));
         decisions.iter().map(|d| d.rule).collect::<Vec<_>>()
     };
     assert_eq!(
-        rules(&history),
+        rules(&listed),
         [
             NoFullBefore,
             NewestChain,
@@ -424,12 +429,12 @@ fn deletes_old_chunks_but_no_unknown_objects() {
             UploadInProgress
         ]
     );
-    history.chunks.clear();
-    history.unknown = vec![UnknownObject {
+    listed.chunks.clear();
+    listed.unknown = vec![UnknownObject {
         object: object("Full.xz"),
         reason: NameError::Compression(".xz".to_owned()),
     }];
-    assert_eq!(rules(&history), [AfterUnknownFull, NewestChain, NotUnderstood]);
+    assert_eq!(rules(&listed), [AfterUnknownFull, NewestChain, NotUnderstood]);
 }
 
 /// A copy must not include snapshots that retention deletes at the target: it would copy them again each

@@ -1,4 +1,4 @@
-//! Stores with manifests, over the life of an Etcd.
+//! Retention in stores with manifests, as an Etcd takes snapshots and is restored over weeks.
 
 use proptest::{prelude::*, test_runner::RngSeed};
 
@@ -101,15 +101,15 @@ proptest! {
         policy in prop::sample::select(vec![Policy::default(), limit(1), limit(3), EXPONENTIAL]),
         steps in prop::collection::vec((prop_oneof![1..HOUR, 1..9 * DAY], prop::bool::weighted(0.2)), 1..60),
     ) {
-        let (mut calm, mut busy, mut now) = (Store::new(policy), Store::new(policy), 0);
+        let (mut scheduled_only, mut mixed, mut now) = (Store::new(policy), Store::new(policy), 0);
         for (pause, is_scheduled) in steps {
             now += pause;
-            busy.full(Some(is_scheduled), now);
+            mixed.full(Some(is_scheduled), now);
             if is_scheduled {
-                calm.full(SCHEDULED, now);
+                scheduled_only.full(SCHEDULED, now);
             }
-            let (owed, kept) = (calm.collect(now), busy.collect(now));
-            prop_assert!(owed.iter().all(|at| kept.contains(at)), "{owed:?} {kept:?}");
+            let (required, kept) = (scheduled_only.collect(now), mixed.collect(now));
+            prop_assert!(required.iter().all(|at| kept.contains(at)), "{required:?} {kept:?}");
         }
     }
 }
@@ -153,7 +153,7 @@ fn a_limit_cuts_only_the_default_window() {
 }
 
 #[test]
-fn each_abandoned_history_stays_for_its_own_week() {
+fn each_abandoned_timeline_stays_for_its_own_week() {
     let mut store = Store::new(limit(1));
     store.write(1);
     store.begin("b", Some("u"), DAY);

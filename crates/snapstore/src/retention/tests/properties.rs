@@ -36,8 +36,8 @@ proptest! {
     ) {
         let now = NOW - NOW % DAY + into_day;
         let times: Vec<_> = ages.iter().rev().map(|age| now - age).collect();
-        let history = fulls_at(times.iter().copied());
-        let kept: BTreeSet<_> = kept(&history, &EXPONENTIAL, now).into_iter().collect();
+        let listed = fulls_at(times.iter().copied());
+        let kept: BTreeSet<_> = kept(&listed, &EXPONENTIAL, now).into_iter().collect();
         prop_assert_eq!(kept, reference(&times, now));
     }
 }
@@ -75,11 +75,11 @@ proptest! {
     /// Even if the deletions are interrupted, the newest usable full snapshot and everything after it are
     /// kept, and no delta loses the snapshots before it in its chain.
     #[test]
-    fn the_rest_can_be_restored(history in listings(), policy in policies(), stop in 0..40_usize) {
-        let decisions = plan(&history, &policy, |_| true, time(NOW));
+    fn the_rest_can_be_restored(listed in listings(), policy in policies(), stop in 0..40_usize) {
+        let decisions = plan(&listed, &policy, |_| true, time(NOW));
         let due = decisions.iter().rev().filter(|d| d.action == Action::Delete).take(stop);
         let gone: BTreeSet<_> = due.map(|d| d.object.key.as_str()).collect();
-        let (chains, _) = chain::group(&history.snapshots, StoredSnapshot::is_usable);
+        let (chains, _) = chain::group(&listed.snapshots, StoredSnapshot::is_usable);
         let is_gone = |s: &StoredSnapshot| gone.contains(s.object.key.as_str());
         for chain in &chains {
             let snapshots: Vec<_> = chain.snapshots().map(is_gone).collect();
@@ -93,11 +93,11 @@ proptest! {
     }
 
     #[test]
-    fn a_second_collection_deletes_nothing(history in listings(), policy in policies()) {
-        let decisions = plan(&history, &policy, |_| true, time(NOW));
+    fn a_second_collection_deletes_nothing(listed in listings(), policy in policies()) {
+        let decisions = plan(&listed, &policy, |_| true, time(NOW));
         let gone: BTreeSet<_> =
             decisions.iter().filter(|d| d.action == Action::Delete).map(|d| d.object.key.clone()).collect();
-        let rest = history.snapshots.iter().filter(|s| !gone.contains(&s.object.key)).cloned();
+        let rest = listed.snapshots.iter().filter(|s| !gone.contains(&s.object.key)).cloned();
         let rest = listing(rest);
         let again = plan(&rest, &policy, |_| true, time(NOW));
         prop_assert!(again.iter().all(|d| d.action != Action::Delete), "{again:?}");

@@ -1,4 +1,7 @@
-//! Sorts the snapshots below a prefix into the histories of one Etcd, and those that it must leave alone.
+//! Sorts the snapshots below a prefix into the timelines of one Etcd, and the foreign ones that retention must not
+//! delete.
+//!
+//! Chains are formed within a timeline, because the revisions of different clusters may overlap.
 
 use etcd_storage::chain::SnapshotKind;
 use jiff::{SignedDuration, Timestamp};
@@ -9,39 +12,42 @@ use crate::{
     listing::{Listing, StoredSnapshot},
 };
 
-/// For this time, an abandoned history stays whole. It may have writes that a rewind or a recovery has given up.
+/// How long an abandoned timeline stays whole. It may have writes that a rewind or a recovery has given up.
 const ABANDONED_RETENTION: SignedDuration = SignedDuration::from_hours(7 * 24);
-/// Within this time, a backup owner notices a cluster without manifests that still uses the prefix.
-const UNNAMED_RETENTION: SignedDuration = SignedDuration::from_hours(24);
+/// How long snapshots of an unknown cluster stay after the present cluster began to use the prefix. If a cluster that
+/// writes no manifests still uses it too, the backup owner notices that within this time.
+const UNKNOWN_CLUSTER_RETENTION: SignedDuration = SignedDuration::from_hours(24);
 
-/// The snapshots of one cluster. The revisions of two histories may overlap.
+/// The snapshots of one cluster, in ascending order.
 #[derive(Default)]
-pub(super) struct History<'a> {
+pub(super) struct Timeline<'a> {
     pub(super) snapshots: Vec<&'a StoredSnapshot>,
-    /// Set while all of them are kept, whatever the policy.
-    pub(super) hold: Option<Disposition>,
+    /// Set while the whole timeline is kept, whatever the policy says.
+    pub(super) retained: Option<Disposition>,
 }
 
 #[derive(Default)]
-pub(super) struct Histories<'a> {
-    /// The oldest first. The last one is that of the present cluster.
-    pub(super) own: Vec<History<'a>>,
+pub(super) struct Timelines<'a> {
+    /// The Etcd's timelines, the oldest first. The last one is that of the present cluster.
+    pub(super) own: Vec<Timeline<'a>>,
+    /// The snapshots to which the policy doesn't apply, each with the reason to keep it.
     pub(super) foreign: Vec<(&'a StoredSnapshot, Disposition)>,
 }
 
-impl<'a> Histories<'a> {
+impl<'a> Timelines<'a> {
     pub(super) fn new(listing: &'a Listing, manifests: &Manifests, rules: &Rules, now: Timestamp) -> Self {
         let all = listing.snapshots.iter();
         let Some(cluster) = &rules.cluster else {
             return Self {
-                own: vec![History {
+                own: vec![Timeline {
                     snapshots: all.collect(),
-                    hold: None,
+                    retained: None,
                 }],
                 ..Self::default()
             };
         };
         let of_other_etcd = Disposition::keep(Rule::OtherEtcd, None);
+        // Until a manifest names the present cluster, nothing tells which other clusters it has replaced.
         let Some(present) = manifests.origins().find(|origin| origin.cluster == *cluster) else {
             let kept = Disposition::keep(Rule::NoVerifiedChain, None);
             return Self {
@@ -50,54 +56,60 @@ impl<'a> Histories<'a> {
             };
         };
         let clusters = own_clusters(present, manifests, rules);
-        // Only a snapshot ends a hold. While the cluster hibernates or its backups fail, nobody would notice a mistake.
-        let hold = |rule, from: Timestamp, time: SignedDuration| {
+        // A period is over only once the present cluster has stored a snapshot after its end. The clock alone isn't
+        // enough: while the cluster hibernates or its backups fail, nobody would notice a mistake.
+        let retain_for = |rule, from: Timestamp, time: SignedDuration| {
             let until = from.checked_add(time).unwrap_or(Timestamp::MAX);
             (present.until.min(now) < until).then(|| Disposition::keep(rule, (until > now).then_some(until)))
         };
-        let mut histories = Self::default();
+        let mut timelines = Self::default();
         for (at, origin) in clusters.iter().enumerate() {
             let abandoned_at = clusters.get(at + 1).map(|next| next.since.max(origin.until));
-            histories.own.push(History {
+            timelines.own.push(Timeline {
                 snapshots: Vec::new(),
-                hold: abandoned_at.and_then(|time| hold(Rule::EarlierHistory, time, ABANDONED_RETENTION)),
+                retained: abandoned_at
+                    .and_then(|time| retain_for(Rule::EarlierHistory, time, ABANDONED_RETENTION)),
             });
         }
-        let unnamed = if rules.is_second_store {
+        let of_unknown_cluster = if rules.is_second_store {
             Some(Disposition::keep(Rule::UnknownCluster, None))
         } else {
-            hold(Rule::UnknownCluster, present.since, UNNAMED_RETENTION)
+            retain_for(Rule::UnknownCluster, present.since, UNKNOWN_CLUSTER_RETENTION)
         };
         let only_cluster = manifests.only_cluster(listing);
         for stored in all {
             let named = match manifests.get(stored) {
                 Some(summary) => summary.cluster.as_deref(),
+                // `Manifests::refresh` doesn't read the manifests of deltas if all full snapshots name one cluster.
                 None => only_cluster
                     .filter(|_| stored.name.kind == SnapshotKind::Delta && stored.manifest.is_some()),
             };
-            let place = match (named, unnamed) {
+            let place = match (named, of_unknown_cluster) {
                 (Some(id), _) => clusters
                     .iter()
                     .position(|own| own.cluster == id)
                     .ok_or(of_other_etcd),
                 (None, Some(kept)) => Err(kept),
-                // The cluster of that time may have continued it, as after a takeover from etcd-druid.
+                // The snapshot joins the timeline that was current when it was taken, or else the oldest one. That
+                // cluster may have continued its chain, as after a takeover from etcd-druid.
                 (None, None) => Ok(clusters
                     .iter()
                     .rposition(|own| own.since <= stored.taken_at())
                     .unwrap_or(0)),
             };
             match place {
-                Ok(at) => histories.own[at].snapshots.push(stored),
-                Err(kept) => histories.foreign.push((stored, kept)),
+                Ok(at) => timelines.own[at].snapshots.push(stored),
+                Err(kept) => timelines.foreign.push((stored, kept)),
             }
         }
-        histories
+        timelines
     }
 }
 
-/// The clusters that `present` has replaced, the oldest first, and then itself. Those of another Etcd aren't among them, even
-/// if `present` was restored from one: that Etcd may only hibernate.
+/// Returns the clusters that `present` has replaced, the oldest first, followed by `present`.
+///
+/// Clusters of another Etcd are left out even if `present` was restored from one: that Etcd may only be hibernating,
+/// and still need its backups.
 fn own_clusters<'m>(present: &'m Origin, manifests: &'m Manifests, rules: &Rules) -> Vec<&'m Origin> {
     let is_own = |other: &Origin| match &other.etcd_uid {
         Some(uid) => present.was_run_by(uid),
