@@ -1,5 +1,29 @@
-//! What a store has, and which of its snapshots lead to a state. Pure: whatever needs a manifest that hasn't been read
-//! returns [`Unread`], and is called again with it.
+//! Decides which snapshots of a store lead to a requested state.
+//!
+//! There are two steps. [`Catalog::select`] chooses the cluster whose timeline has the state, and
+//! [`Catalog::checked_chain`] then chooses a full snapshot and deltas from that timeline.
+//!
+//! The catalog does no I/O. A method that needs manifests which haven't been read returns [`UnreadManifests`]. The
+//! caller reads them, adds them with [`Catalog::add_manifest`], and calls the method again.
+//!
+//! # Invariants
+//!
+//! - A chain never mixes snapshots whose accepted manifests name different clusters. The same revision means different
+//!   writes in each of them.
+//! - A damaged snapshot stays in the catalog, marked as unusable. Its name shows which revisions existed, and without
+//!   it a restore would silently end earlier.
+//! - No revision is given up unless the caller allows a fallback, and a requested revision is never replaced by
+//!   another.
+//! - A time is refused if the deltas around it are missing, and a later snapshot shows that there may have been writes.
+//!   The last snapshot before that time might not have the state that was asked for.
+//!
+//! # Example
+//!
+//! The store has a full snapshot at revision 8, deltas for 9 to 14 and 15 to 20, a full snapshot at 20, and a delta for
+//! 21 to 26. The newest state comes from the full snapshot at 20 and the last delta. If that full snapshot is damaged,
+//! the one at 8 and all three deltas give the same state, and are used instead. If the delta for 15 to 20 is missing
+//! too, the result is [`ChainError::Damaged`]. Only with a fallback is there a chain: it ends at 14, and reports
+//! revisions 15 to 26 as lost.
 
 mod chain;
 mod clusters;
@@ -18,7 +42,7 @@ use snapstore::{
 };
 
 pub(crate) use self::chain::ChosenChain;
-use self::clusters::{Described, Standing, Wanted};
+use self::clusters::{ClusterQuery, Eligibility, SnapshotClaim};
 pub use self::{
     chain::{ChainError, MIN_REVISION_BUMP, RestorePoint},
     damage::{Damage, DamageCause, Fallback, RevisionRange, UnusableSnapshot, is_damage},
@@ -33,30 +57,40 @@ pub(crate) struct Catalog {
     /// Keys of the objects that aren't named like snapshots.
     unknown: Vec<String>,
     newest_excluded: Option<SnapshotName>,
+    /// A new snapshot whose manifest may still be uploading. It isn't among `entries`.
     awaiting_manifest: Option<SnapshotName>,
+    /// Whether [`Catalog::select`] has completed.
     is_selected: bool,
-    /// The only full snapshot that a chain may begin with.
+    /// The full snapshot that a consent names. If set, no chain may begin with another one.
     pinned_full: Option<String>,
 }
 
-/// The indices of the snapshots whose manifests are needed.
+/// The indices of the snapshots whose manifests the caller has to read before it tries again.
 #[derive(Debug)]
-pub(crate) struct Unread(pub(crate) Vec<usize>);
+pub(crate) struct UnreadManifests(pub(crate) Vec<usize>);
 
+/// A snapshot, and what is known about it so far.
 #[derive(Debug)]
 struct Entry {
     name: String,
     stored: StoredSnapshot,
-    /// The snapshot as the planner of the storage engine sees it.
+    /// The snapshot as [`etcd_storage::chain::plan`] takes it. Its `index` is that of this entry.
     link: SnapshotRef,
     /// Why the snapshot can't be used.
     unusable: Option<String>,
-    /// Whether a chain has had the snapshot, so that `link` and `unusable` heed its manifest.
+    /// Whether `link` and `unusable` reflect the manifest. That happens when the snapshot is first chosen for a chain.
     is_checked: bool,
-    /// `None` until it is read.
+    /// `None` until the manifest has been read.
     manifest: Option<ReadManifest>,
     /// Whether the snapshot belongs to another cluster than the one to restore.
     is_other_cluster: bool,
+}
+
+/// The part of an [`Entry`] that the listing tells.
+struct ListedSnapshot {
+    name: String,
+    stored: StoredSnapshot,
+    unusable: Option<String>,
 }
 
 impl Catalog {
@@ -73,20 +107,22 @@ impl Catalog {
         let parsed = parsed.map(|stored| {
             let size = stored.object.size;
             let too_small = format!("{size} bytes are too few to hold data and its SHA-256");
-            let unusable = (!stored.is_usable()).then_some(too_small);
-            (stored.name.to_string(), stored, unusable)
+            ListedSnapshot {
+                name: stored.name.to_string(),
+                unusable: (!stored.is_usable()).then_some(too_small),
+                stored,
+            }
         });
         let unreadable = listing.unknown.into_iter().filter_map(with_unknown_compression);
-        let entry =
-            |(index, (name, stored, unusable)): (usize, (String, StoredSnapshot, Option<String>))| Entry {
-                link: stored.name.to_ref(index),
-                name,
-                stored,
-                unusable,
-                is_checked: false,
-                manifest: None,
-                is_other_cluster: false,
-            };
+        let entry = |(index, listed): (usize, ListedSnapshot)| Entry {
+            link: listed.stored.name.to_ref(index),
+            name: listed.name,
+            stored: listed.stored,
+            unusable: listed.unusable,
+            is_checked: false,
+            manifest: None,
+            is_other_cluster: false,
+        };
         Self {
             entries: parsed.chain(unreadable).enumerate().map(entry).collect(),
             unknown,
@@ -100,39 +136,41 @@ impl Catalog {
         }
     }
 
-    /// Keeps the snapshots of the cluster that the Etcd had at `point`, or that `pinned_full` is of. The first choice stays.
+    /// Chooses the cluster that the Etcd had at `point`, or the one that `pinned_full` belongs to, and marks the
+    /// snapshots of all other clusters. Once it has succeeded, further calls do nothing.
     pub(crate) fn select(
         &mut self,
         point: &RestorePoint,
         etcd_uid: Option<&str>,
         running: Option<&str>,
         pinned_full: Option<&str>,
-    ) -> Result<(), Unread> {
+    ) -> Result<(), UnreadManifests> {
         if self.is_selected {
             return Ok(());
         }
         self.pinned_full = pinned_full.map(str::to_owned);
         let pinned = self.pinned_full.clone().map(RestorePoint::Snapshot);
-        let wanted = Wanted {
+        let query = ClusterQuery {
             etcd_uid: etcd_uid.unwrap_or_default(),
             running,
             point: pinned.as_ref().unwrap_or(point),
         };
+        // The manifests of all full snapshots are read first. They tell which manifests of deltas are needed too.
         let (mut needed, deltas): (Vec<_>, Vec<_>) =
             (0..self.entries.len()).partition(|index| self.stored(*index).name.kind == SnapshotKind::Full);
-        let is_needed = wanted.needed_deltas(&self.described(&needed)?);
+        let is_needed = query.needed_deltas(&self.claims(&needed)?);
         needed.extend(
             deltas
                 .into_iter()
                 .filter(|index| is_needed(&self.stored(*index).name)),
         );
-        let standings = wanted.standings(&self.described(&needed)?);
-        for (index, standing) in needed.into_iter().zip(standings) {
+        let eligibilities = query.eligibilities(&self.claims(&needed)?);
+        for (index, eligibility) in needed.into_iter().zip(eligibilities) {
             let entry = &mut self.entries[index];
-            match standing {
-                Standing::Candidate => {}
-                Standing::OfOtherCluster => entry.is_other_cluster = true,
-                Standing::Unusable(reason) => {
+            match eligibility {
+                Eligibility::Candidate => {}
+                Eligibility::OfOtherCluster => entry.is_other_cluster = true,
+                Eligibility::Unusable(reason) => {
                     entry.unusable.get_or_insert(reason);
                 }
             }
@@ -143,7 +181,7 @@ impl Catalog {
 
     /// The clusters that the manifests name, as far as they were read.
     pub(crate) fn origins(&self) -> Vec<Origin> {
-        clusters::origins(&self.entries.iter().map(Entry::described).collect::<Vec<_>>())
+        clusters::origins(&self.entries.iter().map(Entry::claim).collect::<Vec<_>>())
     }
 
     /// The snapshots that [`Catalog::select`] has left out.
@@ -152,7 +190,8 @@ impl Catalog {
         others.map(|entry| &entry.stored.name).collect()
     }
 
-    /// The highest revision that a snapshot has by its name, damaged ones included; 0 if there is none.
+    /// The highest revision in the name of any snapshot of the selected cluster, damaged ones included; 0 if there is
+    /// none.
     pub(crate) fn last_revision(&self) -> i64 {
         self.own().map(|entry| entry.link.last).max().unwrap_or(0)
     }
@@ -187,11 +226,12 @@ impl Catalog {
         self.manifest(index)?.claimed()
     }
 
+    /// The entries that aren't known to belong to another cluster.
     fn own(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(|entry| !entry.is_other_cluster)
     }
 
-    fn require_read(&self, indices: impl IntoIterator<Item = usize>) -> Result<(), Unread> {
+    fn require_read(&self, indices: impl IntoIterator<Item = usize>) -> Result<(), UnreadManifests> {
         let unread: Vec<_> = indices
             .into_iter()
             .filter(|index| self.manifest(*index).is_none())
@@ -199,22 +239,19 @@ impl Catalog {
         if unread.is_empty() {
             Ok(())
         } else {
-            Err(Unread(unread))
+            Err(UnreadManifests(unread))
         }
     }
 
-    fn described(&self, indices: &[usize]) -> Result<Vec<Described<'_>>, Unread> {
+    fn claims(&self, indices: &[usize]) -> Result<Vec<SnapshotClaim<'_>>, UnreadManifests> {
         self.require_read(indices.iter().copied())?;
-        Ok(indices
-            .iter()
-            .map(|index| self.entries[*index].described())
-            .collect())
+        Ok(indices.iter().map(|index| self.entries[*index].claim()).collect())
     }
 }
 
 impl Entry {
-    fn described(&self) -> Described<'_> {
-        Described {
+    fn claim(&self) -> SnapshotClaim<'_> {
+        SnapshotClaim {
             name: &self.stored.name,
             metadata: self.manifest.as_ref().and_then(ReadManifest::claimed),
             is_rejected: self.stored.manifest.is_some()
@@ -223,9 +260,9 @@ impl Entry {
     }
 }
 
-/// The entry of a snapshot whose suffix names an unknown compression. It can't be read, but a chain that
-/// needs it has a gap without it.
-fn with_unknown_compression(unparsable: UnknownObject) -> Option<(String, StoredSnapshot, Option<String>)> {
+/// Turns an object that is named like a snapshot, but has an unknown compression suffix, into an unusable snapshot. It
+/// can't be read, but a restore must not ignore that its revisions exist.
+fn with_unknown_compression(unparsable: UnknownObject) -> Option<ListedSnapshot> {
     let full_name = unparsable.object.key.rsplit('/').next()?.to_owned();
     let stored = StoredSnapshot {
         name: unparsable.snapshot_name()?,
@@ -234,5 +271,9 @@ fn with_unknown_compression(unparsable: UnknownObject) -> Option<(String, Stored
         excluded: false,
         manifest: None,
     };
-    Some((full_name, stored, Some(unparsable.reason.to_string())))
+    Some(ListedSnapshot {
+        name: full_name,
+        stored,
+        unusable: Some(unparsable.reason.to_string()),
+    })
 }

@@ -1,5 +1,20 @@
-//! Finds full snapshots that have lost most of their keys, and must not replace older backups. It reads the manifest of each
-//! full snapshot once, and deltas only where that isn't enough. See docs/design/0019-full-snapshots-that-lost-keys.md.
+//! Finds full snapshots that have lost most of their keys, so that retention doesn't let them replace older backups.
+//!
+//! etcd can lose keys without a trace in its history, and the next full snapshot is then intact but nearly empty. See
+//! docs/design/0019-full-snapshots-that-lost-keys.md. The manifest of each full snapshot is read once, and deltas only
+//! where the numbers in the manifests aren't enough.
+//!
+//! # Invariants
+//!
+//! - A full snapshot is compared with the last plausible one, not with its direct predecessor. Otherwise the second
+//!   snapshot after a loss would look fine, and retention would delete the last chain with the keys.
+//! - A snapshot with an unknown number of keys doesn't replace one with a known number, unless a person accepts it.
+//!
+//! # Example
+//!
+//! The full snapshot at revision 10 has 1,000 keys, and the one at 20 has 400. That is less than half, so the deltas
+//! for 11 to 20 are read. If they delete 300 keys, 700 are expected, and 400 is plausible. If they delete none, the
+//! verdict is [`KeyCountVerdict::Lost`], and the next full snapshot is again compared with the one at revision 10.
 
 mod comparison;
 
@@ -22,16 +37,16 @@ use crate::{
     snapshot::{ManifestError, checked_metadata},
 };
 
-/// Remembers what was read before.
+/// Reads the numbers of keys from a store, and caches them between comparisons.
 #[derive(Debug, Default)]
 pub struct KeyCountReader {
     fulls: HashMap<SnapshotName, SnapshotMetadata>,
-    /// Keys created less keys deleted, by delta and the part of it that was counted.
+    /// The number of keys created minus keys deleted, for a delta and the span of it that was counted.
     deltas: HashMap<(SnapshotName, Span), i64>,
 }
 
 impl KeyCountReader {
-    /// Compares the full snapshots of a listing, the oldest first.
+    /// Returns a verdict for each usable full snapshot of a listing, the oldest first.
     pub async fn compare(
         &mut self,
         store: &Arc<SnapshotStore>,
@@ -76,12 +91,12 @@ impl KeyCountReader {
                 is_accepted: metadata.fewer_keys_accepted,
             });
         }
-        // Not by revision: a restored cluster may have begun at a lower one.
+        // Sort by time, not by revision: a restored cluster may have begun at a lower revision.
         counted.sort_by_key(|full| full.name.created_on);
         Ok(counted)
     }
 
-    /// Empty if there is no manifest, or if its signature doesn't allow it to be used.
+    /// The metadata of a full snapshot. It is empty if there is no manifest, or if the manifest is rejected.
     async fn metadata(
         &mut self,
         store: &Arc<SnapshotStore>,
@@ -103,6 +118,7 @@ impl KeyCountReader {
         Ok(metadata.unwrap_or_default())
     }
 
+    /// Sums up the deltas within `span`. Where deltas overlap, each revision is counted once.
     async fn key_changes(
         &mut self,
         store: &Arc<SnapshotStore>,
@@ -118,7 +134,7 @@ impl KeyCountReader {
         let (mut net, mut end, mut counted) = (0, span.after, span.after);
         for delta in deltas {
             let name = &delta.name;
-            // Another delta has the same revisions.
+            // Earlier deltas have covered all revisions of this one.
             if name.last_revision <= counted {
                 continue;
             }
@@ -135,7 +151,8 @@ impl KeyCountReader {
         Ok(KeyChanges { net, end })
     }
 
-    /// 0 for a damaged delta, which can't explain a loss.
+    /// The number of keys that `part` of a delta creates, minus those that it deletes. A damaged delta counts as 0, so
+    /// it can't explain a loss.
     async fn net_new_keys(
         &mut self,
         store: &Arc<SnapshotStore>,

@@ -1,6 +1,24 @@
-//! The one answer to "can these backups be restored, and what comes back?": a store and [`Rules`] give a [`Plan`] or a
-//! [`Refusal`]. [`plan()`] is the pure function, and [`Backups`] feeds it from a store and runs what it returns. See
+//! Decides whether backups can be restored, and which state comes back.
+//!
+//! A store and [`Rules`] give a [`Plan`] or a [`Refusal`]. [`plan()`] is the pure function. [`Backups`] makes the same
+//! decision with the listing and the manifests of a real store, and runs the plan. See
 //! docs/design/0045-restore-plan.md.
+//!
+//! # Invariants
+//!
+//! - Restores, rehearsals, proofs and verifications all use this planner, and differ only in their rules. A check that
+//!   chose other snapshots than the later restore would promise nothing.
+//! - No snapshot is downloaded before all manifests of its chain are checked.
+//! - If the rules pin a plan, only that plan is accepted, whatever was stored since. A person has consented to exactly
+//!   that state.
+//! - Restored data that is refused is removed, so that no etcd starts on it.
+//!
+//! # Example
+//!
+//! A rewind to 10:15 is rehearsed. The plan has the full snapshot at revision 8 and two deltas, and gives revision 20
+//! with 7 keys. The user consents to this [`PinnedPlan`]. Before the restore, the rewind stores another full snapshot,
+//! but the pinned plan still begins with the one at 8. Had one of its deltas been replaced meanwhile, or had the
+//! restore given 2 keys, the result would be [`Refusal::PlanChanged`], and the new data directory would be removed.
 
 mod backups;
 mod destination;
@@ -38,8 +56,11 @@ pub fn unique_cluster_token() -> String {
     format!("restore-{second}-{:032x}", rand::random::<u128>())
 }
 
-/// A Raft index that no earlier cluster has reached: the microseconds since 1970. A simple token names the index of its login, and
-/// etcd waits for that index before it refuses the token. With a lower one, its client would time out and never log in again.
+/// A Raft index that no earlier cluster has reached: the microseconds since 1970.
+///
+/// One of etcd's simple auth tokens contains the Raft index of its login, and etcd waits until it has applied that
+/// index before it looks the token up. If the restored log began lower, a client with a token from before the restore
+/// would time out instead of being told to log in again.
 pub fn unreached_raft_index() -> u64 {
     Timestamp::now().as_microsecond().try_into().unwrap_or(0)
 }

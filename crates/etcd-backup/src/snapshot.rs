@@ -1,4 +1,4 @@
-//! One stored snapshot: its manifest, and its bytes as the storage engine reads them.
+//! Reads one stored snapshot: checks its manifest, and downloads its bytes for the storage engine.
 
 mod downloads;
 
@@ -11,13 +11,13 @@ use snapstore::{
 
 pub(crate) use self::downloads::{Downloads, MAX_CONCURRENT_REQUESTS};
 
-/// Why the manifest of a snapshot doesn't let the snapshot be used.
+/// Why a snapshot can't be used, judged by its manifest.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
     /// The manifest or its signature is missing or wrong.
     #[error("{0}")]
     Rejected(String),
-    /// The store didn't return the manifest, which says nothing about the snapshot.
+    /// The store failed to return the manifest. The snapshot may be intact.
     #[error("{0}")]
     Store(#[from] snapstore::Error),
 }
@@ -26,10 +26,13 @@ pub enum ManifestError {
 #[derive(Debug, Clone)]
 pub enum ReadManifest {
     Signed(Manifest),
-    /// Accepted, since no signature is required.
+    /// The manifest is unsigned, and accepted because no signature is required.
     Unsigned(Manifest),
-    /// There is none and none is required, or signatures are ignored.
+    /// Either there is no manifest and none is required, or the policy ignores manifests. In the second case, this has
+    /// the unverified metadata.
     Unchecked(Option<SnapshotMetadata>),
+    /// The snapshot must not be used. `claimed` is the unverified metadata, which still tells what cluster the snapshot
+    /// may belong to.
     Rejected {
         reason: String,
         claimed: Option<SnapshotMetadata>,
@@ -37,7 +40,7 @@ pub enum ReadManifest {
 }
 
 impl ReadManifest {
-    /// Applies the policy for signatures, and compares the size.
+    /// Accepts or rejects a manifest, by the signature policy and by the size that the store lists for the snapshot.
     pub fn judge(stored: &StoredSnapshot, attestation: Attestation, policy: SignaturePolicy) -> Self {
         let is_signed = matches!(attestation, Attestation::Signed(_));
         let reason = match policy.check(attestation) {
@@ -75,7 +78,7 @@ impl ReadManifest {
         }
     }
 
-    /// What it says, whoever has written it.
+    /// The metadata, whether or not the manifest was accepted. Anybody with access to the store may have written it.
     pub(crate) fn claimed(&self) -> Option<&SnapshotMetadata> {
         match self {
             Self::Signed(manifest) | Self::Unsigned(manifest) => Some(&manifest.metadata),

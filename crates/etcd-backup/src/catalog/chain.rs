@@ -1,5 +1,7 @@
-//! Chooses the chain for a point: the newest if it is intact, else other snapshots that have the same
-//! revisions, or those that come closest.
+//! Chooses the chain that leads to a point, within the selected cluster.
+//!
+//! The first choice begins with the newest full snapshot that the point allows. If that chain is damaged, other
+//! snapshots with the same revisions take its place. If there are none, a fallback ends before the damage.
 
 use etcd_storage::{
     chain::{self, ChainPlan, SnapshotKind, SnapshotRef},
@@ -9,8 +11,9 @@ use jiff::Timestamp;
 
 use super::{Catalog, Damage, DamageCause, Entry, Fallback, RevisionRange, UnusableSnapshot};
 
-/// How far a restore raises the revision at least, so that no client has seen a higher one. Kubernetes'
-/// instructions for restoring etcd recommend the same.
+/// The least amount by which a restore raises the revision, so that no client has seen a higher one. Kubernetes'
+/// instructions for restoring etcd recommend the same. A jump of this size between two snapshots is therefore the mark
+/// of a restore, not a gap.
 pub const MIN_REVISION_BUMP: i64 = 1_000_000_000;
 
 /// The state to restore.
@@ -18,11 +21,11 @@ pub const MIN_REVISION_BUMP: i64 = 1_000_000_000;
 pub enum RestorePoint {
     #[default]
     Latest,
-    /// After this revision.
+    /// The state directly after this revision.
     Revision(i64),
-    /// At this time.
+    /// The state at this time.
     Time(Timestamp),
-    /// At the end of the snapshot of this name.
+    /// The state at the end of the snapshot with this name.
     Snapshot(String),
 }
 
@@ -41,6 +44,7 @@ pub enum ChainError {
         "no delta snapshot says what was written between {before} and {time}: choose that snapshot, the next one \
          ({after}), or a revision"
     )]
+    /// The time lies between two snapshots, with no delta in between. Only deltas record when a revision was written.
     Uncovered {
         time: Timestamp,
         before: String,
@@ -56,19 +60,22 @@ pub(crate) struct ChosenChain {
     pub(crate) chain: ChainPlan,
     /// Where the storage engine has to stop.
     pub(crate) target: RestoreTarget,
-    /// Snapshots that can't be used, and would have been.
+    /// Unusable snapshots that the chain would otherwise have used.
     pub(crate) left_out: Vec<UnusableSnapshot>,
-    /// Revisions that the chain doesn't reach.
+    /// Revisions that a fallback gives up.
     pub(crate) lost: Option<RevisionRange>,
 }
 
 impl Catalog {
-    /// Chooses by what is known of the snapshots. Damaged ones are replaced by others if no revision
-    /// is lost by that. With `fallback` the newest revisions may be lost, but never the revision that `point`
-    /// names.
+    /// Chooses the chain for `point` from what is known so far. [`Catalog::checked_chain`] also checks the manifests.
+    ///
+    /// Damaged snapshots are replaced by others if that loses no revision. With `fallback`, the newest revisions may be
+    /// lost, but never a revision that `point` names.
     pub(super) fn chain(&self, point: &RestorePoint, fallback: bool) -> Result<ChosenChain, ChainError> {
-        let mut chosen = self.intact_chain(point, fallback)?;
+        let mut chosen = self.usable_chain(point, fallback)?;
         let last = chosen.chain.deltas.last().unwrap_or(&chosen.chain.base);
+        // A chain that ends before the time has the right state only if nothing was written in between. That is assumed
+        // if a later snapshot has the same revision, or if none indicates further writes.
         if let (RestorePoint::Time(time), None) = (point, chosen.lost)
             && last.created_on < time.as_second()
             && !self.was_still_at(chosen.chain.end, *time)
@@ -86,7 +93,10 @@ impl Catalog {
         Ok(chosen)
     }
 
-    /// Whether a later snapshot shows that the cluster had no revision beyond this one at `time`.
+    /// Whether a snapshot shows that the cluster was still at `revision` at `time`, so that it had been idle.
+    ///
+    /// A compacted snapshot counts with the time of its data. The later time in its name says nothing about the
+    /// cluster.
     fn was_still_at(&self, revision: i64, time: Timestamp) -> bool {
         self.own()
             .filter(|entry| entry.link.last == revision)
@@ -98,25 +108,28 @@ impl Catalog {
             })
     }
 
-    /// The first snapshot which shows that revisions may have followed those of a chain.
+    /// The first snapshot which indicates that the cluster may have written revisions after the end of `chain`.
     fn next_after(&self, chain: &ChainPlan) -> Option<&Entry> {
         let later = self
             .entries
             .iter()
-            .filter(|entry| entry.link.last > chain.end && self.fits_pin(entry));
-        // Retention deletes the last deltas of a chain only with the others.
-        let may_have_gone_on = chain.deltas.is_empty() || self.is_followed_by_lost_cluster(chain);
-        let signs = later.filter(|entry| {
+            .filter(|entry| entry.link.last > chain.end && self.is_allowed_by_pin(entry));
+        // Retention deletes the deltas of a chain in one run. So a chain that still has some is assumed to have its
+        // last ones too.
+        let may_lack_deltas = chain.deltas.is_empty() || self.is_followed_by_lost_cluster(chain);
+        let evidence = later.filter(|entry| {
             if entry.link.last - chain.end < MIN_REVISION_BUMP {
                 return !entry.is_other_cluster;
             }
-            // A restore has ended this history.
-            entry.link.created_on >= chain.base.created_on && may_have_gone_on
+            // The jump comes from a restore, and doesn't itself show further writes. It counts only if snapshots from
+            // before that restore may be missing.
+            entry.link.created_on >= chain.base.created_on && may_lack_deltas
         });
-        signs.min_by_key(|entry| entry.link.last)
+        evidence.min_by_key(|entry| entry.link.last)
     }
 
-    /// Whether the next cluster in the store has replaced one that has run after the chain's, and has no snapshots here.
+    /// Whether a cluster without snapshots in this store ran after that of `chain`. The lineage of the next cluster in
+    /// the store then has an ancestor that is neither in the store nor an ancestor of the chain's cluster.
     fn is_followed_by_lost_cluster(&self, chain: &ChainPlan) -> bool {
         let origins = self.origins();
         let origin = |cluster: &str| origins.iter().find(|origin| origin.cluster == cluster);
@@ -131,7 +144,8 @@ impl Catalog {
         })
     }
 
-    fn fits_pin(&self, entry: &Entry) -> bool {
+    /// False for all full snapshots except the pinned one, if there is one.
+    fn is_allowed_by_pin(&self, entry: &Entry) -> bool {
         entry.link.kind == SnapshotKind::Delta
             || self.pinned_full.as_ref().is_none_or(|full| *full == entry.name)
     }
@@ -143,7 +157,9 @@ impl Catalog {
             .link)
     }
 
-    fn intact_chain(&self, point: &RestorePoint, fallback: bool) -> Result<ChosenChain, ChainError> {
+    /// Plans with all snapshots first, unusable ones included, to learn whether damage affects `point` at all. If it
+    /// does, plans again without them.
+    fn usable_chain(&self, point: &RestorePoint, fallback: bool) -> Result<ChosenChain, ChainError> {
         let (links, target) = self.candidates(point)?;
         let revision = match target {
             RestoreTarget::Revision(revision) => Some(revision),
@@ -192,10 +208,11 @@ impl Catalog {
 
     /// The snapshots that a plan may use, and where the storage engine has to stop.
     fn candidates(&self, point: &RestorePoint) -> Result<(Vec<SnapshotRef>, RestoreTarget), ChainError> {
+        // Fail if the pinned full snapshot is gone.
         if let Some(full) = &self.pinned_full {
             self.named(full)?;
         }
-        let entries = self.own().filter(|entry| self.fits_pin(entry));
+        let entries = self.own().filter(|entry| self.is_allowed_by_pin(entry));
         let links = entries.map(|entry| entry.link);
         match point {
             RestorePoint::Latest => Ok((links.collect(), RestoreTarget::Latest)),
@@ -203,8 +220,9 @@ impl Catalog {
             RestorePoint::Time(time) => Ok((candidates_at(links, *time)?, RestoreTarget::Time(*time))),
             RestorePoint::Snapshot(name) => {
                 let link = self.named(name)?;
-                // A later full snapshot of that revision has the same keys, but may have been taken because the users changed.
-                let had_begun = |other: &SnapshotRef| {
+                // A later full snapshot at the same revision has the same keys, but may have other users and roles:
+                // changing those makes no revision.
+                let is_not_later_full = |other: &SnapshotRef| {
                     other.kind == SnapshotKind::Delta
                         || other.last != link.last
                         || other.created_on <= link.created_on
@@ -212,7 +230,7 @@ impl Catalog {
                 Ok(match link.kind {
                     SnapshotKind::Full => (vec![link], RestoreTarget::Latest),
                     SnapshotKind::Delta => (
-                        links.filter(had_begun).collect(),
+                        links.filter(is_not_later_full).collect(),
                         RestoreTarget::Revision(link.last),
                     ),
                 })
@@ -282,15 +300,17 @@ struct FallbackChain {
     lost: Option<RevisionRange>,
 }
 
-/// Plans a chain by the names. Where these don't reach a revision, the history in a newer full snapshot may
-/// still have it, which the storage engine finds out.
+/// Plans a chain from the names of the snapshots.
+///
+/// If no chain leads to `revision`, the next full snapshot after it is used alone. Its MVCC history may still have that
+/// revision, which only the storage engine can tell when it reads the snapshot.
 fn plan_chain(links: &[SnapshotRef], revision: Option<i64>) -> Result<ChainPlan, chain::Error> {
     let planned = chain::plan(links, revision);
     let revision = match (revision, &planned) {
         (Some(revision), Err(chain::Error::TargetTooOld { .. } | chain::Error::TargetTooNew { .. })) => {
             revision
         }
-        // Retention has deleted the deltas before that full snapshot.
+        // The revision lies in the gap, as when retention has deleted the deltas before the next full snapshot.
         (Some(revision), Err(chain::Error::Gap(gap))) if revision <= gap.to => revision,
         _ => return planned,
     };
@@ -307,7 +327,8 @@ fn plan_chain(links: &[SnapshotRef], revision: Option<i64>) -> Result<ChainPlan,
     }
 }
 
-/// The snapshots from before a time, and the deltas in which it may lie.
+/// The snapshots that a restore to `time` may use: those taken before it, and the later deltas that may still have
+/// writes from before it.
 fn candidates_at(
     links: impl Iterator<Item = SnapshotRef>,
     time: Timestamp,
@@ -330,7 +351,7 @@ fn candidates_at(
         .into_iter()
         .filter(|link| link.kind == SnapshotKind::Delta)
         .collect();
-    // The first delta of a later second has the rest of this second.
+    // The first delta that was taken in a later second has the remaining writes of this second. No later one is needed.
     let later = deltas.iter().filter(|delta| delta.created_on > time.as_second());
     let end = later.map(|delta| delta.start).min();
     deltas.retain(|delta| end.is_none_or(|end| delta.start <= end));
@@ -338,9 +359,11 @@ fn candidates_at(
     Ok(before)
 }
 
-/// Where the history begins that follows the first restore after a time. A restore raises the revision by
-/// more than any delta spans, so the next full snapshot is that far ahead, and the revisions in between never
-/// existed.
+/// The revision of the first full snapshot that follows a restore after `time`. Snapshots from there on belong to a
+/// later timeline.
+///
+/// A restore raises the revision by more than any delta spans, so it shows as a jump of at least [`MIN_REVISION_BUMP`]
+/// before a full snapshot. The revisions in between never existed.
 fn first_bump_after(links: &[SnapshotRef], time: Timestamp) -> Option<i64> {
     let is_bumped = |full: &&SnapshotRef| {
         let before = links

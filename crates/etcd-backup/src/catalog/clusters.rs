@@ -1,5 +1,16 @@
-//! Chooses the cluster whose snapshots a restore uses. A manifest that is damaged or forged may stop a restore, but must not
-//! make it go back to an earlier cluster.
+//! Chooses the cluster whose snapshots a restore uses.
+//!
+//! # Invariants
+//!
+//! - A damaged or forged manifest may stop a restore, but must not send it back to an earlier cluster. That would
+//!   silently bring back data that a restore or a rewind has abandoned.
+//! - If the Etcd has snapshots in the store, those of unrelated Etcds are used only if one is requested by name.
+//!
+//! # Example
+//!
+//! An Etcd ran cluster `a` until a rewind at 12:00 made cluster `b`. The newest state comes from `b`, and the state at
+//! 11:00 from `a`. If the manifest of the only full snapshot of `b` is lost, the manifests of its deltas still name
+//! `b`. So `b` is still chosen, the full snapshot is marked as unusable, and the restore stops instead of using `a`.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +18,9 @@ use snapstore::{SnapshotKind, SnapshotName, lineage::Origin, manifest::SnapshotM
 
 use super::RestorePoint;
 
-/// A snapshot whose manifest was looked up.
+/// A snapshot and what its manifest claims, whether or not that manifest is accepted.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Described<'a> {
+pub(crate) struct SnapshotClaim<'a> {
     pub(crate) name: &'a SnapshotName,
     /// `None` if there is no manifest that can be decoded.
     pub(crate) metadata: Option<&'a SnapshotMetadata>,
@@ -17,7 +28,7 @@ pub(crate) struct Described<'a> {
     pub(crate) is_rejected: bool,
 }
 
-impl<'a> Described<'a> {
+impl<'a> SnapshotClaim<'a> {
     fn cluster(&self) -> Option<&'a str> {
         self.metadata?.cluster_id.as_deref()
     }
@@ -27,44 +38,53 @@ impl<'a> Described<'a> {
     }
 }
 
-/// What the choice of a cluster means for a snapshot.
+/// Whether a chain may use a snapshot, given the chosen cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum Eligibility {
     Candidate,
     OfOtherCluster,
-    /// It may be of the chosen cluster, so a restore must not pass it over. Has the reason.
+    /// The snapshot can't be used, for this reason. But it may be of the chosen cluster, so it counts as damage instead
+    /// of being ignored.
     Unusable(String),
 }
 
-/// Whose snapshots are wanted.
+/// The Etcd and the point for which a cluster is to be chosen.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct ClusterQuery<'a> {
     pub(crate) etcd_uid: &'a str,
     /// Snapshots of this cluster count as the Etcd's, whichever UID they have.
     pub(crate) running: Option<&'a str>,
     pub(crate) point: &'a RestorePoint,
 }
 
-/// The clusters that the snapshots are of. Rejected manifests count only for a cluster that has no others: its signing key may
-/// be missing, and then nothing is restored.
-pub(crate) fn origins(snapshots: &[Described<'_>]) -> Vec<Origin> {
+/// The clusters that the manifests name.
+///
+/// Rejected manifests count only for a cluster that has no accepted ones. Its signing key may just be missing, and then
+/// the restore has to fail instead of choosing an earlier cluster.
+pub(crate) fn origins(snapshots: &[SnapshotClaim<'_>]) -> Vec<Origin> {
     let accepted = snapshots.iter().filter(|snapshot| !snapshot.is_rejected);
-    let accepted: BTreeSet<_> = accepted.map(Described::cluster).collect();
+    let accepted: BTreeSet<_> = accepted.map(SnapshotClaim::cluster).collect();
     let counted = snapshots
         .iter()
         .filter(|snapshot| !snapshot.is_rejected || !accepted.contains(&snapshot.cluster()));
     Origin::by_cluster(counted.filter_map(|snapshot| snapshot.metadata?.origin(snapshot.name)))
 }
 
-impl Wanted<'_> {
-    /// Selects the deltas whose manifests the choice needs besides those of all `fulls`. There may be thousands, and a foreign
-    /// one among the others is found when a plan has it.
-    pub(crate) fn needed_deltas(&self, fulls: &[Described<'_>]) -> impl Fn(&SnapshotName) -> bool + use<> {
+impl ClusterQuery<'_> {
+    /// Returns a filter for the deltas whose manifests the choice needs, in addition to those of all `fulls`.
+    ///
+    /// There may be thousands of deltas, so none is needed if all full snapshots are of one cluster. For the newest
+    /// state, only those after the chosen cluster's newest full snapshot are. A foreign delta among the others is still
+    /// detected when a chain includes it.
+    pub(crate) fn needed_deltas(
+        &self,
+        fulls: &[SnapshotClaim<'_>],
+    ) -> impl Fn(&SnapshotName) -> bool + use<> {
         let origins = origins(fulls);
         let cluster = self
             .choose(fulls, &origins)
             .or_else(|| Some(Origin::latest(&origins)?.cluster.clone()));
-        let is_own = |full: &Described<'_>| full.cluster() == cluster.as_deref();
+        let is_own = |full: &SnapshotClaim<'_>| full.cluster() == cluster.as_deref();
         let is_mixed = !fulls.iter().all(is_own);
         let own = fulls.iter().filter(|full| is_own(full));
         let newest = own
@@ -78,29 +98,32 @@ impl Wanted<'_> {
         }
     }
 
-    /// The standing of each of `snapshots`, in their order.
-    pub(crate) fn standings(&self, snapshots: &[Described<'_>]) -> Vec<Standing> {
+    /// The eligibility of each of `snapshots`, in their order.
+    pub(crate) fn eligibilities(&self, snapshots: &[SnapshotClaim<'_>]) -> Vec<Eligibility> {
         let origins = origins(snapshots);
         if let Some(cluster) = self.choose(snapshots, &origins) {
-            return only_of(&cluster, snapshots);
+            return restrict_to_cluster(&cluster, snapshots);
         }
-        // A new Etcd takes whatever it finds, except for histories that had been abandoned by then.
-        let begun = self.begun(snapshots, origins);
+        // No cluster was chosen, as for a new Etcd. Any snapshot may be used, except those of timelines that had been
+        // abandoned by the requested point.
+        let begun = self.begun_by_point(snapshots, origins);
         let is_abandoned = |origin: &&Origin| !origin.is_current_among(&begun);
         let abandoned: Vec<_> = begun
             .iter()
             .filter(is_abandoned)
             .map(|origin| origin.cluster.as_str())
             .collect();
-        let standing = |snapshot: &Described<'_>| match snapshot.cluster() {
-            Some(cluster) if abandoned.contains(&cluster) => Standing::OfOtherCluster,
-            _ => Standing::Candidate,
+        let eligibility = |snapshot: &SnapshotClaim<'_>| match snapshot.cluster() {
+            Some(cluster) if abandoned.contains(&cluster) => Eligibility::OfOtherCluster,
+            _ => Eligibility::Candidate,
         };
-        snapshots.iter().map(standing).collect()
+        snapshots.iter().map(eligibility).collect()
     }
 
-    /// The cluster that the Etcd had at the point. `None` if it has stored nothing here.
-    pub(crate) fn choose(&self, snapshots: &[Described<'_>], origins: &[Origin]) -> Option<String> {
+    /// The ID of the cluster that the Etcd had at the point, or `None` if the Etcd has stored nothing here.
+    ///
+    /// If the point is a snapshot, this is the cluster that its manifest names, whichever Etcd has stored it.
+    pub(crate) fn choose(&self, snapshots: &[SnapshotClaim<'_>], origins: &[Origin]) -> Option<String> {
         if let RestorePoint::Snapshot(name) = self.point {
             let named = snapshots
                 .iter()
@@ -111,22 +134,25 @@ impl Wanted<'_> {
             origin.was_run_by(self.etcd_uid) || Some(origin.cluster.as_str()) == self.running
         };
         let own: Vec<_> = origins.iter().filter(is_own).collect();
-        // The history of an Etcd that was created again reaches back into that of the deleted one.
+        // An Etcd that was deleted and created again can go back to earlier points, in the timelines that its clusters
+        // have replaced.
         let is_ancestor = |origin: &Origin| {
             *self.point != RestorePoint::Latest && own.iter().any(|own| own.replaces(origin))
         };
-        let history = origins
+        let reachable = origins
             .iter()
             .filter(|origin| is_own(origin) || is_ancestor(origin));
-        let first = history.clone().min_by_key(|origin| origin.since);
-        let begun = self.begun(snapshots, history.cloned().collect());
+        // For a point before all clusters, the first one is chosen, and the search for a chain decides about the point.
+        let first = reachable.clone().min_by_key(|origin| origin.since);
+        let begun = self.begun_by_point(snapshots, reachable.cloned().collect());
         Origin::latest(&begun)
             .or(first)
             .map(|origin| origin.cluster.clone())
     }
 
-    /// Those of `origins` that existed at the point, or before.
-    fn begun(&self, snapshots: &[Described<'_>], mut origins: Vec<Origin>) -> Vec<Origin> {
+    /// Filters `origins` to the clusters that had begun by the point. For a revision, these are the clusters with a
+    /// snapshot that ends at or before it.
+    fn begun_by_point(&self, snapshots: &[SnapshotClaim<'_>], mut origins: Vec<Origin>) -> Vec<Origin> {
         origins.retain(|origin| match self.point {
             RestorePoint::Time(time) => origin.since <= *time,
             RestorePoint::Revision(revision) => snapshots.iter().any(|snapshot| {
@@ -140,19 +166,25 @@ impl Wanted<'_> {
     }
 }
 
-/// Full snapshots that name no cluster aren't used either.
-fn only_of(cluster: &str, snapshots: &[Described<'_>]) -> Vec<Standing> {
+/// The eligibility of each of `snapshots`, once `cluster` is chosen.
+fn restrict_to_cluster(cluster: &str, snapshots: &[SnapshotClaim<'_>]) -> Vec<Eligibility> {
     let own_fulls = snapshots.iter().filter(|snapshot| snapshot.is_full_of(cluster));
     let newest_full = own_fulls.map(|full| full.name.created_on).max();
-    let standing = |snapshot: &Described<'_>| match snapshot.cluster() {
-        Some(named) if named == cluster => Standing::Candidate,
-        // These may be this cluster's. A plan that needs one checks its manifest.
-        None if snapshot.name.kind == SnapshotKind::Delta => Standing::Candidate,
-        None if snapshot.is_rejected && Some(snapshot.name.created_on) >= newest_full => Standing::Candidate,
-        None if newest_full.is_none() => Standing::Unusable(format!(
+    let eligibility = |snapshot: &SnapshotClaim<'_>| match snapshot.cluster() {
+        Some(named) if named == cluster => Eligibility::Candidate,
+        // A delta that names no cluster may be this one's. If a chain needs it, its manifest is checked then.
+        None if snapshot.name.kind == SnapshotKind::Delta => Eligibility::Candidate,
+        // This may be the cluster's newest full snapshot, with a damaged manifest. As a candidate, it is reported when
+        // a chain would begin with it.
+        None if snapshot.is_rejected && Some(snapshot.name.created_on) >= newest_full => {
+            Eligibility::Candidate
+        }
+        // Only deltas name the cluster, so this may be their full snapshot, which has lost its manifest.
+        None if newest_full.is_none() => Eligibility::Unusable(format!(
             "no manifest says that it is of cluster {cluster}, like the newest deltas"
         )),
-        Some(_) | None => Standing::OfOtherCluster,
+        // Any other full snapshot that names no cluster, such as one taken by hand, counts as foreign.
+        Some(_) | None => Eligibility::OfOtherCluster,
     };
-    snapshots.iter().map(standing).collect()
+    snapshots.iter().map(eligibility).collect()
 }

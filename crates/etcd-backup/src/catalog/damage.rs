@@ -1,4 +1,4 @@
-//! What keeps a state from being restored, as data and as messages.
+//! Describes damaged and missing snapshots, and tells damage from other failures of a restore.
 
 use std::fmt;
 
@@ -103,8 +103,11 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Whether the error means that a snapshot is damaged, rather than that the store or a disk failed, or that
-/// the snapshots don't have what was asked for.
+/// Whether the error means that a snapshot is damaged, rather than that the store or a disk failed, or that the
+/// snapshots don't have what was asked for.
+///
+/// Only damage lets a restore leave a snapshot out. Mistaking an outage of the store for damage could make a fallback
+/// give up revisions that are intact.
 pub fn is_damage(error: &assemble::Error) -> bool {
     use assemble::Error as E;
     match error {

@@ -1,20 +1,25 @@
-//! What the manifests of the snapshots say. They are checked before the snapshots themselves are downloaded.
+//! Checks the manifests of a chain before any of its snapshots is downloaded.
 
 use snapstore::manifest::SnapshotMetadata;
 
-use super::{Catalog, ChainError, ChosenChain, RestorePoint, Unread};
+use super::{Catalog, ChainError, ChosenChain, RestorePoint, UnreadManifests};
 use crate::snapshot::ReadManifest;
 
-/// Snapshots overlap, so the one with the highest revision needn't be the last one that was taken.
+/// How many manifests [`Catalog::newest_metadata`] reads. Snapshots overlap, so the one with the highest revision
+/// needn't be the last one that was taken.
 const NEWEST_MANIFESTS: usize = 4;
 
 impl Catalog {
-    /// Chooses as [`Catalog::chain`] does, among snapshots whose manifests are accepted and name one cluster.
+    /// Like [`Catalog::chain`], but no manifest of the resulting chain is rejected, and the accepted ones name one
+    /// cluster.
+    ///
+    /// Only the manifests of the chosen chain are checked. A check can make a snapshot unusable or show that it is of
+    /// another cluster, so the choice is repeated until it includes no unchecked snapshot.
     pub(crate) fn checked_chain(
         &mut self,
         point: &RestorePoint,
         fallback: bool,
-    ) -> Result<Result<ChosenChain, ChainError>, Unread> {
+    ) -> Result<Result<ChosenChain, ChainError>, UnreadManifests> {
         loop {
             let chosen = self.chain(point, fallback);
             let links = chosen
@@ -39,14 +44,15 @@ impl Catalog {
         }
     }
 
-    /// What the last few manifests of the newest cluster say, newest first, even if their snapshots form no chain.
-    pub(crate) fn newest_metadata(&self) -> Result<Vec<&SnapshotMetadata>, Unread> {
-        let mut described: Vec<_> = self
+    /// The metadata of the last few snapshots, newest first, even if they form no chain. Snapshots of another cluster
+    /// than the newest one's are left out.
+    pub(crate) fn newest_metadata(&self) -> Result<Vec<&SnapshotMetadata>, UnreadManifests> {
+        let mut with_manifest: Vec<_> = self
             .own()
             .filter(|entry| entry.stored.manifest.is_some())
             .collect();
-        described.sort_by_key(|entry| (entry.link.last, entry.link.created_on));
-        let indices = described
+        with_manifest.sort_by_key(|entry| (entry.link.last, entry.link.created_on));
+        let indices = with_manifest
             .iter()
             .rev()
             .take(NEWEST_MANIFESTS)

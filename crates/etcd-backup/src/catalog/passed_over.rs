@@ -1,15 +1,15 @@
-//! Objects that may be backups, and that a restore doesn't use.
+//! Finds objects that a user may take for backups, but that a restore doesn't use, so that messages can name them.
 
 use std::fmt::{self, Write as _};
 
 use etcd_storage::chain::ChainPlan;
 
-use super::{Catalog, RestorePoint, Unread};
+use super::{Catalog, RestorePoint, UnreadManifests};
 
-/// So many unknown objects are named. Messages have a limited length.
+/// How many unknown objects a message names at most. Messages have a limited length.
 const MAX_UNKNOWN: usize = 3;
 
-/// Displays as a sentence with the way to use the object.
+/// An object that a restore doesn't use. It displays as a sentence that tells the user how to use it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PassedOver {
     /// The first few objects whose names aren't those of snapshots, and the number of all.
@@ -61,8 +61,8 @@ impl fmt::Display for PassedOver {
 }
 
 impl Catalog {
-    /// Unknown objects, and excluded snapshots with revisions after `end`.
-    pub(crate) fn set_aside(&self, end: i64) -> Vec<PassedOver> {
+    /// The newest excluded snapshot if it has revisions after `end`, and the objects with unknown names.
+    pub(crate) fn excluded_and_unknown(&self, end: i64) -> Vec<PassedOver> {
         let unknown = (!self.unknown.is_empty()).then(|| PassedOver::Unknown {
             keys: self.unknown.iter().take(MAX_UNKNOWN).cloned().collect(),
             count: self.unknown.len(),
@@ -77,7 +77,8 @@ impl Catalog {
             .collect()
     }
 
-    /// Snapshots that were taken after the point don't count. They may be those of today's cluster, which a rewind has made.
+    /// The newest snapshot of another cluster, up to `point`. Later ones are no help to the user, and may well be the
+    /// Etcd's own: those of the cluster that a later rewind has made.
     pub(crate) fn newest_of_other_clusters(&self, point: &RestorePoint) -> Option<PassedOver> {
         let others = self.entries.iter().filter(|entry| entry.is_other_cluster);
         let earlier = others.filter(|entry| match point {
@@ -91,7 +92,10 @@ impl Catalog {
 
     /// The snapshot that was taken last, or else the one with the highest revision, if it is of another cluster than
     /// `chain`. A person may take either for the newest state.
-    pub(crate) fn rival_of(&self, chain: &ChainPlan) -> Result<Option<PassedOver>, Unread> {
+    pub(crate) fn newer_foreign_snapshot(
+        &self,
+        chain: &ChainPlan,
+    ) -> Result<Option<PassedOver>, UnreadManifests> {
         let links = || self.entries.iter().map(|entry| entry.link);
         let newest = links().max_by_key(|link| (link.created_on, link.last));
         let highest = links().max_by_key(|link| (link.last, link.created_on));

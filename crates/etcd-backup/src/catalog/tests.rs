@@ -122,14 +122,20 @@ fn a_bumped_revision_is_no_gap() {
     assert!(matches!(error, ChainError::Damaged(_)), "{error}");
 }
 
-/// Names in the store, restore point, error; with a fallback: names of the plan and of those left out, lost
-/// revisions.
-type Row<'a> = (
-    &'a [&'a str],
-    RestorePoint,
-    &'a str,
-    Option<(&'a [&'a str], &'a [&'a str], Option<(i64, i64)>)>,
-);
+struct DamageCase<'a> {
+    stored: &'a [&'a str],
+    point: RestorePoint,
+    /// The message if no fallback is allowed.
+    error: &'a str,
+    fallback: Option<ExpectedFallback<'a>>,
+}
+
+struct ExpectedFallback<'a> {
+    chain: &'a [&'a str],
+    left_out: &'a [&'a str],
+    /// The first and the last revision that is lost.
+    lost: (i64, i64),
+}
 
 #[test]
 fn damage_is_reported_and_a_fallback_loses_revisions() {
@@ -138,56 +144,67 @@ fn damage_is_reported_and_a_fallback_loses_revisions() {
         "0 bytes are too few to hold data and its SHA-256",
         "!Incr-00000015-00000020-120.gz",
     );
-    let rows: &[Row<'_>] = &[
-        // A gap after a damaged full snapshot.
-        (
-            &[F8, D14, &empty_full, D26],
-            RestorePoint::Latest,
-            &format!("snapshot {F20}: {too_few}; without it revisions 15 to 20 are missing"),
-            Some((&[F8, D14], &[F20], Some((15, 26)))),
-        ),
-        // A damaged delta, the last one or an earlier one.
-        (
-            &[F8, D14, short],
-            RestorePoint::Latest,
-            &format!("snapshot {D20}: {too_few}; without it revisions 15 to 20 are missing"),
-            Some((&[F8, D14], &[D20], Some((15, 20)))),
-        ),
-        (
-            &[F8, D14, short, D26],
-            RestorePoint::Latest,
-            &format!("snapshot {D20}: {too_few}; without it revisions 15 to 20 are missing"),
-            Some((&[F8, D14], &[D20], Some((15, 26)))),
-        ),
-        (
-            &[F8, D14, D26],
-            RestorePoint::Latest,
-            &format!("revisions 15 to 20 are missing between {D14} and {D26}"),
-            Some((&[F8, D14], &[], Some((15, 26)))),
-        ),
-        // A requested revision is never replaced by another.
-        (
-            &[F8, D14, D26],
-            RestorePoint::Revision(25),
-            &format!("revisions 15 to 20 are missing between {D14} and {D26}"),
-            None,
-        ),
-        (
-            &[D20, D26],
-            RestorePoint::Latest,
-            "there is no full snapshot to begin with: revisions 1 to 14 are missing",
-            None,
-        ),
-        (
-            &[&format!("!{F8}"), D14],
-            RestorePoint::Latest,
-            &format!("snapshot {F8}: {too_few}; without it revisions 1 to 8 are missing"),
-            None,
-        ),
-    ];
-    for row in rows {
-        assert_damage(row);
-    }
+    // A gap after a damaged full snapshot.
+    assert_damage(&DamageCase {
+        stored: &[F8, D14, &empty_full, D26],
+        point: RestorePoint::Latest,
+        error: &format!("snapshot {F20}: {too_few}; without it revisions 15 to 20 are missing"),
+        fallback: Some(ExpectedFallback {
+            chain: &[F8, D14],
+            left_out: &[F20],
+            lost: (15, 26),
+        }),
+    });
+    // A damaged delta, the last one or an earlier one.
+    assert_damage(&DamageCase {
+        stored: &[F8, D14, short],
+        point: RestorePoint::Latest,
+        error: &format!("snapshot {D20}: {too_few}; without it revisions 15 to 20 are missing"),
+        fallback: Some(ExpectedFallback {
+            chain: &[F8, D14],
+            left_out: &[D20],
+            lost: (15, 20),
+        }),
+    });
+    assert_damage(&DamageCase {
+        stored: &[F8, D14, short, D26],
+        point: RestorePoint::Latest,
+        error: &format!("snapshot {D20}: {too_few}; without it revisions 15 to 20 are missing"),
+        fallback: Some(ExpectedFallback {
+            chain: &[F8, D14],
+            left_out: &[D20],
+            lost: (15, 26),
+        }),
+    });
+    assert_damage(&DamageCase {
+        stored: &[F8, D14, D26],
+        point: RestorePoint::Latest,
+        error: &format!("revisions 15 to 20 are missing between {D14} and {D26}"),
+        fallback: Some(ExpectedFallback {
+            chain: &[F8, D14],
+            left_out: &[],
+            lost: (15, 26),
+        }),
+    });
+    // A requested revision is never replaced by another.
+    assert_damage(&DamageCase {
+        stored: &[F8, D14, D26],
+        point: RestorePoint::Revision(25),
+        error: &format!("revisions 15 to 20 are missing between {D14} and {D26}"),
+        fallback: None,
+    });
+    assert_damage(&DamageCase {
+        stored: &[D20, D26],
+        point: RestorePoint::Latest,
+        error: "there is no full snapshot to begin with: revisions 1 to 14 are missing",
+        fallback: None,
+    });
+    assert_damage(&DamageCase {
+        stored: &[&format!("!{F8}"), D14],
+        point: RestorePoint::Latest,
+        error: &format!("snapshot {F8}: {too_few}; without it revisions 1 to 8 are missing"),
+        fallback: None,
+    });
 }
 
 /// The older chain has all revisions, so it is used without a flag.
@@ -249,15 +266,16 @@ fn extreme_revisions_in_names_do_not_overflow() {
     }
 }
 
-fn assert_damage((names, point, text, fallback): &Row<'_>) {
+fn assert_damage(case: &DamageCase<'_>) {
+    let (names, point) = (case.stored, &case.point);
     let catalog = catalog(names);
     let error = catalog.chain(point, false).unwrap_err();
     let ChainError::Damaged(damage) = &error else {
         panic!("{names:?}: {error}")
     };
-    assert_eq!(error.to_string(), *text);
-    assert_eq!(damage.fallback.is_some(), fallback.is_some(), "{names:?}");
-    let Some((names, left_out, lost)) = fallback else {
+    assert_eq!(error.to_string(), case.error);
+    assert_eq!(damage.fallback.is_some(), case.fallback.is_some(), "{names:?}");
+    let Some(expected) = &case.fallback else {
         assert_eq!(catalog.chain(point, true).unwrap_err(), error);
         return;
     };
@@ -267,8 +285,10 @@ fn assert_damage((names, point, text, fallback): &Row<'_>) {
         (found_fallback.revision, found_fallback.lost),
         (plan.chain.end, plan.lost)
     );
-    let (found, left, gone) = summary(&catalog, &plan);
-    assert_eq!((found, left, gone), (strings(names), strings(left_out), *lost));
+    let (used, left_out, lost) = summary(&catalog, &plan);
+    assert_eq!(used, strings(expected.chain));
+    assert_eq!(left_out, strings(expected.left_out));
+    assert_eq!(lost, Some(expected.lost));
 }
 
 fn strings(texts: &[&str]) -> Vec<String> {

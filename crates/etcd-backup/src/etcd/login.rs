@@ -1,10 +1,10 @@
-//! Whether a login gets into a database. Only the database's own users decide that. Pure.
+//! Checks offline whether a login can administer a database, against the users that are stored in that database.
 
 use std::fmt;
 
 use etcd_storage::auth::{Accounts, ROOT};
 
-/// What a client shows to an etcd that has authentication on.
+/// The credentials that a client presents to an etcd with authentication enabled.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Login {
     Password {
@@ -17,7 +17,7 @@ pub enum Login {
     },
 }
 
-/// Why a login can't administer a database. The text follows the name of the user.
+/// Why a login can't administer a database. The message continues a sentence that begins with the user's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LoginFault {
     #[error("doesn't exist")]
@@ -40,7 +40,8 @@ impl Login {
         }
     }
 
-    /// Checks for the role `root`, which snapshots and changes of members need. bcrypt takes about a tenth of a second.
+    /// Checks that the user exists, that a password matches, and that the user has the role `root`, which snapshots and
+    /// membership changes need. Checking a password with bcrypt blocks for about a tenth of a second.
     pub fn check(&self, accounts: &Accounts) -> Result<(), LoginFault> {
         let user = accounts.users.get(self.user()).ok_or(LoginFault::NoUser)?;
         if let Self::Password { password, .. } = self

@@ -13,7 +13,7 @@ pub struct CountedFull {
     pub name: SnapshotName,
     /// `None` if there is no manifest that says it.
     pub keys: Option<i64>,
-    /// Whether somebody has accepted that there are fewer keys.
+    /// Whether a person has accepted that there are fewer keys, with `acceptFewerKeys`.
     pub is_accepted: bool,
 }
 
@@ -27,7 +27,7 @@ pub(super) struct Span {
 /// What the deltas of a span show.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct KeyChanges {
-    /// Keys created less keys deleted.
+    /// The number of keys created minus keys deleted.
     pub(super) net: i64,
     /// Up to this revision, no delta is missing.
     pub(super) end: i64,
@@ -50,7 +50,7 @@ pub struct KeyLoss {
     /// The full snapshot that it was compared with.
     before: SnapshotName,
     keys_before: i64,
-    /// The number of keys by the deltas in between.
+    /// `keys_before`, adjusted by the keys that the deltas in between have created and deleted.
     expected: i64,
     /// Whether the deltas have all revisions in between.
     pub has_all_deltas: bool,
@@ -58,8 +58,10 @@ pub struct KeyLoss {
     end: i64,
 }
 
-/// Compares full snapshots, the oldest first, each with the newest plausible one before it. `changes` returns
-/// what the deltas of a span show, or `None` if they weren't read; then the span is returned as an error.
+/// Compares each of `fulls`, which are sorted oldest first, with the newest plausible one before it.
+///
+/// `changes` returns what the deltas of a span show, or `None` if they haven't been read. That span is then returned as
+/// the error, and the caller reads its deltas and calls again.
 pub(super) fn compare(
     fulls: &[CountedFull],
     changes: impl Fn(Span) -> Option<KeyChanges>,
@@ -89,7 +91,8 @@ fn compare_with(
     keys: i64,
     changes: impl Fn(Span) -> Option<KeyChanges>,
 ) -> Result<KeyCountVerdict, Span> {
-    // Reading deltas costs requests. But the first full snapshot of a cluster is empty, and only they have its keys.
+    // Reading deltas costs requests, so skip them if the counts alone are plausible. That needs enough keys in the
+    // earlier snapshot: a cluster's first one is empty, and only the deltas tell how many keys to expect.
     if keys_before >= MIN_KEYS && !is_key_loss(keys_before, keys) {
         return Ok(KeyCountVerdict::Plausible);
     }
@@ -142,17 +145,24 @@ impl fmt::Display for KeyLoss {
 mod tests {
     use super::*;
 
-    fn full(revision: i64, keys: Option<i64>, is_accepted: bool) -> CountedFull {
+    fn full(revision: i64, keys: Option<i64>) -> CountedFull {
         let name = format!("Full-00000000-{revision:08}-{}.gz", 1_700_000_000 + revision);
         CountedFull {
             name: name.parse().unwrap(),
             keys,
-            is_accepted,
+            is_accepted: false,
         }
     }
 
-    /// A letter for each full snapshot: `p`lausible, `l`ost keys or `u`nknown. `deltas`: revision, and keys
-    /// created less keys deleted.
+    fn accepted(revision: i64, keys: Option<i64>) -> CountedFull {
+        CountedFull {
+            is_accepted: true,
+            ..full(revision, keys)
+        }
+    }
+
+    /// Returns a letter for each full snapshot: `p` for plausible, `l` for lost keys, `u` for unknown. Each of `deltas`
+    /// is a revision and the net number of keys that it creates.
     fn verdicts(fulls: &[CountedFull], deltas: &[(i64, i64)]) -> String {
         let changes = |span: Span| {
             let within = deltas.iter().filter(|(at, _)| span.after < *at && *at <= span.to);
@@ -172,7 +182,7 @@ mod tests {
 
     #[test]
     fn only_an_unexplained_loss_of_many_keys_counts() {
-        let plain = |revision, keys| full(revision, Some(keys), false);
+        let plain = |revision, keys| full(revision, Some(keys));
         for (fulls, deltas, expected) in [
             (vec![plain(10, 1000), plain(20, 500)], &[][..], "pp"),
             (vec![plain(10, 1000), plain(20, 499)], &[], "pl"),
@@ -204,7 +214,7 @@ mod tests {
 
     #[test]
     fn full_snapshots_are_compared_with_the_last_plausible_one() {
-        let plain = |revision, keys| full(revision, Some(keys), false);
+        let plain = |revision, keys| full(revision, Some(keys));
         for (fulls, deltas, expected) in [
             (
                 vec![plain(10, 1000), plain(20, 1), plain(30, 2), plain(40, 600)],
@@ -219,34 +229,24 @@ mod tests {
             ),
             // The next ones are compared with the accepted one.
             (
-                vec![
-                    plain(10, 1000),
-                    plain(20, 1),
-                    full(20, Some(1), true),
-                    plain(30, 2),
-                ],
+                vec![plain(10, 1000), plain(20, 1), accepted(20, Some(1)), plain(30, 2)],
                 &[],
                 "plpp",
             ),
             (
-                vec![plain(10, 1000), full(20, Some(400), true), plain(30, 100)],
+                vec![plain(10, 1000), accepted(20, Some(400)), plain(30, 100)],
                 &[],
                 "ppl",
             ),
             // An unknown number of keys replaces no known one.
             (
-                vec![
-                    full(5, None, false),
-                    plain(10, 1000),
-                    full(20, None, false),
-                    plain(30, 1),
-                ],
+                vec![full(5, None), plain(10, 1000), full(20, None), plain(30, 1)],
                 &[],
                 "ppul",
             ),
-            (vec![full(5, None, false), full(10, None, false)], &[], "pp"),
+            (vec![full(5, None), full(10, None)], &[], "pp"),
             (
-                vec![plain(10, 1000), full(20, None, true), plain(30, 1)],
+                vec![plain(10, 1000), accepted(20, None), plain(30, 1)],
                 &[],
                 "ppl",
             ),
@@ -257,18 +257,14 @@ mod tests {
 
     #[test]
     fn deltas_are_read_only_after_a_loss() {
-        let fulls = [
-            full(10, Some(1000), false),
-            full(20, Some(900), false),
-            full(30, Some(9), false),
-        ];
+        let fulls = [full(10, Some(1000)), full(20, Some(900)), full(30, Some(9))];
         assert_eq!(compare(&fulls, |_| None), Err(Span { after: 20, to: 30 }));
         assert!(compare(&fulls[..2], |_| None).is_ok());
     }
 
     #[test]
     fn the_message_says_what_was_lost_and_what_to_do() {
-        let fulls = [full(10, Some(1000), false), full(20, Some(9), false)];
+        let fulls = [full(10, Some(1000)), full(20, Some(9))];
         let verdicts = compare(&fulls, |_| Some(KeyChanges { net: -10, end: 15 })).unwrap();
         let KeyCountVerdict::Lost(loss) = &verdicts[1] else {
             panic!("{verdicts:?}");

@@ -1,4 +1,4 @@
-//! Plans from a store, and runs the plan.
+//! The I/O around the planner: reads manifests from a store, downloads the planned snapshots, and checks the result.
 
 use std::{
     collections::BTreeSet,
@@ -26,12 +26,13 @@ use super::{
     rules::{Purpose, Rules},
 };
 use crate::{
-    catalog::{Catalog, RestorePoint, Unread, UnusableSnapshot},
+    catalog::{Catalog, RestorePoint, UnreadManifests, UnusableSnapshot},
     snapshot::{Downloads, MAX_CONCURRENT_REQUESTS, ReadManifest},
     verify::{Verdict, Verification},
 };
 
-/// One listing of a store, seen by one set of rules.
+/// The backups in a store, as of one listing, under one set of rules. Remembers which snapshots turned out to be
+/// damaged.
 #[derive(Debug)]
 pub struct Backups {
     store: Arc<SnapshotStore>,
@@ -66,14 +67,15 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// What a consent to this restore has to name.
+    /// The plan and its result, as a consent to this restore has to name them.
     pub fn pin(&self) -> PinnedPlan {
         let restored = &self.data.restored;
         self.plan.pin(restored.data_revision, restored.keys)
     }
 }
 
-/// The error of work on a plan, which may have found a damaged snapshot.
+/// The error of a caller that runs a plan. If it wraps a refusal that names a damaged snapshot, [`Backups`] plans again
+/// without that snapshot.
 pub trait RunError: From<Refusal> {
     fn refusal(&self) -> Option<&Refusal>;
 }
@@ -104,7 +106,7 @@ impl Backups {
         Ok(backups)
     }
 
-    /// The plan by the names and the manifests. No snapshot is downloaded.
+    /// Plans from the names and the manifests. No snapshot is downloaded.
     pub async fn plan(&mut self) -> Result<Plan, Refusal> {
         loop {
             match try_plan(&mut self.catalog, &self.rules, || {
@@ -116,8 +118,10 @@ impl Backups {
         }
     }
 
-    /// Has `write` make a data directory of the plan, and checks that against the consent and the destination. Data that is
-    /// refused is removed.
+    /// Calls `write` to make a data directory from the plan, and checks the result against the pinned plan and the
+    /// destination. Data that is refused is removed.
+    ///
+    /// If `write` finds a damaged snapshot, it is called again with another plan, provided that there is one.
     pub async fn restore<E: RunError, F: Future<Output = Result<NewDataDir, E>>>(
         &mut self,
         write: impl FnMut(&Plan, RemoteChain) -> F,
@@ -135,7 +139,10 @@ impl Backups {
         }
     }
 
-    /// The plan whose snapshots are all intact. Those in `intact` aren't read. `on_verdict` is called for each one that is.
+    /// Reads the planned snapshots back, and plans again after each damaged one, until all snapshots of a plan are
+    /// intact.
+    ///
+    /// Snapshots in `intact` aren't read again. `on_verdict` is called for each snapshot that is read.
     pub async fn verify(
         &mut self,
         mut intact: BTreeSet<SnapshotName>,
@@ -179,7 +186,7 @@ impl Backups {
         }
     }
 
-    /// Runs `work` on the plan, and again on another one after each snapshot that it finds damaged.
+    /// Runs `work` on the plan. Whenever it finds a damaged snapshot, plans again without that one, and repeats it.
     pub(crate) async fn run<T, E: RunError, F: Future<Output = Result<T, E>>>(
         &mut self,
         mut work: impl FnMut(&Plan, RemoteChain) -> F,
@@ -199,12 +206,13 @@ impl Backups {
         }
     }
 
-    /// The highest revision that a snapshot has by its name, damaged ones included; 0 if there is none.
+    /// The highest revision in the name of any snapshot of the selected cluster, damaged ones included; 0 if there is
+    /// none.
     pub fn last_revision(&self) -> i64 {
         self.catalog.last_revision()
     }
 
-    /// Like [`Self::last_revision`], of all clusters that have stored snapshots here.
+    /// Like [`Self::last_revision`], but over all clusters that have stored snapshots here.
     pub fn highest_revision(&self) -> i64 {
         let others = self
             .of_other_clusters()
@@ -242,6 +250,7 @@ impl Backups {
         self.catalog.of_other_clusters()
     }
 
+    /// Checks what only the restored data can tell: its revision, keys, size and users. Returns the warnings.
     fn check(&self, plan: &Plan, data: &NewDataDir) -> Result<Vec<String>, Refusal> {
         let restored = &data.restored;
         if let Some(pinned) = &self.rules.pinned {
@@ -253,13 +262,14 @@ impl Backups {
         };
         if let Some(destination) = &self.rules.destination
             && destination.logins.is_some()
-            // `restored.auth` is that of the snapshot, and the restore may have switched it.
+            // `restored.auth` describes the snapshot. The restore may have switched authentication on or off since.
             && AuthState::of_data_dir(&data.path).map_err(Refusal::UsersUnreadable)?.enabled
         {
             let accounts = Accounts::of_data_dir(&data.path).map_err(Refusal::UsersUnreadable)?;
             destination.check_logins(&accounts)?;
         }
-        // Nothing tells a cluster that was idle from one that hasn't stored its last writes.
+        // For a time after the last snapshot, the store can't tell an idle cluster from one that failed to store its
+        // last writes.
         if let (RestoreTarget::Time(time), Purpose::Restore) = (plan.target, self.rules.purpose)
             && plan.covered_until() < time
         {
@@ -288,7 +298,7 @@ impl Backups {
         }
     }
 
-    async fn read(&mut self, Unread(indices): Unread) -> snapstore::Result<()> {
+    async fn read(&mut self, UnreadManifests(indices): UnreadManifests) -> snapstore::Result<()> {
         let read = |index| {
             let (store, stored) = (Arc::clone(&self.store), self.catalog.stored(index).clone());
             async move { (index, ReadManifest::read(&store, &stored).await) }

@@ -1,4 +1,18 @@
-//! What can keep a cluster from serving data that is intact: its authentication, its quota and its volume.
+//! Decides whether a cluster can serve restored data that is intact: with its authentication, its quota and its volume.
+//!
+//! # Invariants
+//!
+//! - Data that was protected by authentication doesn't come back unprotected, unless the user accepts that. Only full
+//!   snapshots have the authentication state, so a restore can silently undo that it was enabled.
+//! - Data isn't restored if the stewards are known to have no login for it. They could neither back it up nor manage
+//!   its members.
+//!
+//! # Example
+//!
+//! A full snapshot is taken at 10:00, authentication is enabled at 10:05, and the manifest of a delta at 10:06 records
+//! that. All volumes are lost before the next full snapshot. The restored database would have the keys of 10:06 with
+//! authentication off, so the restore is refused with `AuthenticationLost`. It goes ahead once the stewards manage
+//! authentication themselves ([`Credentials::Own`]), or the user sets [`Destination::accepts_open`].
 
 use etcd_storage::auth::{Accounts, AuthState};
 use serde::Serialize;
@@ -9,7 +23,7 @@ use crate::etcd::Login;
 /// The cluster that is to start on the restored data.
 #[derive(Debug, Clone, Default)]
 pub struct Destination {
-    /// `None` if that isn't known, as on the command line.
+    /// The kind of credentials that the stewards have. `None` if that isn't known, as on the command line.
     pub credentials: Option<Credentials>,
     /// The logins that the stewards have. `None` where only their kind is known, as in the Job of a proof.
     pub logins: Option<Vec<Login>>,
@@ -18,7 +32,8 @@ pub struct Destination {
     pub replaces: Replaces,
     /// etcd's quota in bytes.
     pub quota: Option<u64>,
-    /// Bytes of a member's volume that etcd's log leaves to the database, if the data is restored elsewhere.
+    /// The bytes that a member's volume has for the database, beside etcd's WAL. Set only if the data is restored
+    /// elsewhere than on that volume.
     pub volume: Option<u64>,
 }
 
@@ -43,7 +58,7 @@ pub enum Replaces {
     Nothing,
     /// The cluster is down, and the backups are all that is left.
     LostData,
-    /// The cluster serves, with this authentication. That tells more than the manifests.
+    /// The cluster is serving, with this authentication state, which is more current than any manifest.
     Serving(AuthState),
 }
 
@@ -54,7 +69,7 @@ impl Destination {
             .map_or(Ok(()), |auth| self.check_auth(plan, auth).map(drop))
     }
 
-    /// Checks the authentication and the size of the state that `plan` gives. Returns what users have to know.
+    /// Checks the authentication state `auth` and the `size` of the restored database. Returns the warnings.
     pub fn check(&self, plan: &Plan, auth: AuthState, size: u64) -> Result<Vec<String>, Refusal> {
         let mut warnings = Vec::from_iter(self.check_auth(plan, auth)?.map(str::to_owned));
         if let Some(room) = self.volume.filter(|room| size > *room) {
@@ -69,13 +84,14 @@ impl Destination {
             if self.replaces != Replaces::LostData {
                 return Err(refusal);
             }
-            // A full cluster serves reads and deletions, which is better than none.
+            // The backups are the last copy. A cluster above its quota still serves reads and deletions, which is
+            // better than staying down.
             warnings.push(refusal.to_string());
         }
         Ok(warnings)
     }
 
-    /// Checks that one of the logins gets into the restored database, whose users are `accounts`.
+    /// Checks that at least one of the logins can administer the restored database, whose users are `accounts`.
     pub fn check_logins(&self, accounts: &Accounts) -> Result<(), Refusal> {
         let gets_in = |logins: &Vec<Login>| logins.iter().any(|login| login.check(accounts).is_ok());
         if accounts.state.enabled && !self.logins.as_ref().is_none_or(gets_in) {
@@ -84,18 +100,23 @@ impl Destination {
         Ok(())
     }
 
+    /// Refuses data that would lock the stewards out, or that would lose its protection. Otherwise returns a warning,
+    /// if one is due.
     fn check_auth(&self, plan: &Plan, restored: AuthState) -> Result<Option<&'static str>, Refusal> {
-        // This only saves a download, or stands in for unknown logins. `check_logins` decides.
+        // This estimate saves a download, and is the only check if the logins aren't known. If they are, `check_logins`
+        // has the last word.
         let is_locked_out = match self.credentials {
             Some(Credentials::None | Credentials::Certificate) if self.logins.is_some() => {
                 self.logins.as_ref().is_some_and(Vec::is_empty)
             }
             Some(Credentials::None) => true,
             Some(Credentials::Certificate) => {
+                // If the steward that took the snapshot used a password, a certificate is assumed not to suffice.
                 plan.full.metadata().is_some_and(|full| full.auth == Some(true))
             }
             Some(Credentials::Password) | None => false,
             Some(Credentials::Own) => {
+                // The stewards switch authentication and add their own user, so neither danger exists.
                 let before = match self.replaces {
                     Replaces::Serving(present) => Some(present),
                     Replaces::Nothing | Replaces::LostData => plan.newest_auth,
@@ -119,7 +140,8 @@ impl Destination {
             return Ok((present != restored).then_some("users, roles and passwords go back too"));
         }
         let auth = RestoredAuth::of(restored, plan.newest_auth);
-        // With users, authentication may have been enabled after the last snapshot.
+        // An Etcd with a password is meant to have authentication, which may have been enabled after the last snapshot.
+        // Only a cluster that has never had a user or a role is assumed not to have done that.
         let is_never_used = auth == RestoredAuth::Current && restored == AuthState::INITIAL;
         let may_be_lost =
             !restored.enabled && !is_never_used && self.credentials == Some(Credentials::Password);
@@ -160,7 +182,7 @@ pub enum RestoredAuth {
 }
 
 impl RestoredAuth {
-    /// `newest`: see [`Plan::newest_auth`].
+    /// Compares the restored state with the newest one that manifests record, [`Plan::newest_auth`].
     pub fn of(restored: AuthState, newest: Option<AuthState>) -> Self {
         match newest {
             None => Self::Unproven,
@@ -170,7 +192,7 @@ impl RestoredAuth {
         }
     }
 
-    /// What users have to know.
+    /// The warning for users, unless the state is current.
     pub fn warning(self) -> Option<&'static str> {
         match self {
             Self::Current => None,
@@ -198,7 +220,7 @@ mod tests {
         for (restored, newest, expected) in [
             (state(3, true), None, RestoredAuth::Unproven),
             (state(3, true), Some(state(3, true)), RestoredAuth::Current),
-            // It was disabled while the full snapshot began.
+            // Authentication was disabled just as the full snapshot began.
             (state(4, false), Some(state(3, true)), RestoredAuth::Current),
             (state(3, true), Some(state(5, true)), RestoredAuth::Outdated),
             (state(3, true), Some(state(4, false)), RestoredAuth::Outdated),

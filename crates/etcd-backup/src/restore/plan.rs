@@ -1,4 +1,4 @@
-//! A plan as a value: the objects to read, and what to expect of them.
+//! The restore plan: the snapshots to read, and what to expect of them.
 
 use std::iter;
 
@@ -20,26 +20,26 @@ pub struct Plan {
     pub deltas: Vec<PlannedSnapshot>,
     /// Where in these snapshots the restore stops.
     pub target: RestoreTarget,
-    /// The revision that it reaches, by their names. For a time, the highest that it can reach.
+    /// The revision that the restore reaches, judged by the names of the snapshots. For a time, this is an upper bound.
     pub revision: i64,
-    /// The authentication that the cluster had last. Snapshots after the point count too: earlier data needs the same
-    /// protection.
+    /// The newest authentication state that the cluster's last manifests record. Snapshots after the point count too,
+    /// because earlier data needs the same protection as the newest.
     pub newest_auth: Option<AuthState>,
     /// Damaged snapshots that would have been used.
     pub left_out: Vec<UnusableSnapshot>,
     /// Revisions that a fallback gives up.
     pub lost: Option<RevisionRange>,
-    /// Why it gives them up.
+    /// The damage or gap that made the fallback necessary, as a message.
     pub gap: Option<String>,
     pub passed_over: Vec<PassedOver>,
-    /// What contradicts the members' records, if the rules let that pass.
+    /// A contradiction to the members' records that the rules tolerate.
     pub mismatch: Option<Mismatch>,
 }
 
 #[derive(Debug, Clone)]
 pub struct PlannedSnapshot {
     pub stored: StoredSnapshot,
-    /// Its accepted manifest. Reading fails if the object has another hash.
+    /// The snapshot's manifest, if it has an accepted one. Reading the snapshot fails if its hash differs.
     pub manifest: Option<Manifest>,
 }
 
@@ -49,7 +49,7 @@ impl PlannedSnapshot {
     }
 }
 
-/// A plan and its result, short enough for a consent however long the chain is.
+/// Identifies a plan and its result. It has a fixed size however long the chain is, so that it fits into a consent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PinnedPlan {
@@ -94,12 +94,12 @@ impl Plan {
             .filter_map(|snapshot| Some(snapshot.metadata()?.encryption.as_ref()?.recipient.as_str()))
     }
 
-    /// The authentication that comes back, if a manifest says so.
+    /// The authentication state that the restored data will have, if the full snapshot's manifest tells.
     pub fn auth(&self) -> Option<AuthState> {
         self.full.metadata()?.stored_auth()
     }
 
-    /// What was written after this time doesn't come back.
+    /// The time up to which the plan has the cluster's writes. Later writes aren't restored.
     pub fn covered_until(&self) -> Timestamp {
         let last = self.last();
         let compacted = last.metadata().and_then(|metadata| metadata.state_time);
@@ -110,8 +110,10 @@ impl Plan {
         }
     }
 
-    /// Names this plan, which has given `revision` with so many `keys`. Later deltas don't count: a plan for a time has
-    /// them only to see where that time ends.
+    /// Pins this plan, given the `revision` and the number of `keys` that running it gave.
+    ///
+    /// Deltas after `revision` aren't hashed. A plan for a time includes them only to find the last write before that
+    /// time, and a plan for the resulting revision must give the same hash.
     pub fn pin(&self, revision: i64, keys: Option<i64>) -> PinnedPlan {
         let mut hasher = Hasher::default();
         for PlannedSnapshot { stored, manifest } in self.snapshots() {
@@ -131,9 +133,10 @@ impl Plan {
 }
 
 impl PinnedPlan {
-    /// Fails unless `plan` is this one, and has given what was promised.
+    /// Fails unless `plan` has the pinned snapshots, and running it gave the pinned `revision` and number of `keys`.
     pub fn compare(&self, plan: &Plan, revision: i64, keys: Option<i64>) -> Result<(), Refusal> {
-        // Without a rehearsal the revision is that in a name, and a full snapshot may hold more.
+        // Without a rehearsal, the pinned revision comes from the name of a snapshot, and a full snapshot may contain
+        // more revisions than its name says.
         let may_be_later = self.keys.is_none() && plan.target == RestoreTarget::Latest;
         let difference = if revision < self.revision || (revision > self.revision && !may_be_later) {
             format!("revision {revision} instead of {}", self.revision)

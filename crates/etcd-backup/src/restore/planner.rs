@@ -1,4 +1,4 @@
-//! Turns a listing and rules into a plan. Pure: it has no clock, and asks its caller for the manifests that it needs.
+//! Turns a listing and rules into a plan. Does no I/O and reads no clock: the caller supplies the manifests.
 
 use etcd_storage::{chain::SnapshotRef, object::RestoreTarget};
 use snapstore::{Listing, StoredSnapshot};
@@ -9,12 +9,14 @@ use super::{
     rules::{OnDamage, Purpose, Rules},
 };
 use crate::{
-    catalog::{Catalog, ChainError, ChosenChain, RestorePoint, Unread},
+    catalog::{Catalog, ChainError, ChosenChain, RestorePoint, UnreadManifests},
     snapshot::ReadManifest,
 };
 
-/// Plans a restore from `listing`. `recipients`: the public keys that the reader can decrypt for. `manifest_of` is called
-/// at most once for each snapshot.
+/// Plans a restore from `listing`.
+///
+/// `recipients` are the public keys for which the reader has the secret keys. `manifest_of` is called at most once for
+/// each snapshot.
 pub fn plan(
     listing: Listing,
     rules: &Rules,
@@ -25,7 +27,7 @@ pub fn plan(
     loop {
         match try_plan(&mut catalog, rules, || Ok(recipients.to_vec())) {
             Ok(planned) => return planned,
-            Err(Unread(indices)) => {
+            Err(UnreadManifests(indices)) => {
                 for index in indices {
                     let manifest = manifest_of(catalog.stored(index));
                     catalog.add_manifest(index, manifest);
@@ -35,8 +37,8 @@ pub fn plan(
     }
 }
 
-/// Leaves out the snapshots that the rules don't allow, whether or not the others form a chain.
-pub(super) fn select(catalog: &mut Catalog, rules: &Rules) -> Result<(), Unread> {
+/// Restricts the catalog to the cluster that the rules ask for, whether or not its snapshots form a chain.
+pub(super) fn select(catalog: &mut Catalog, rules: &Rules) -> Result<(), UnreadManifests> {
     let pinned = rules.pinned.as_ref().map(|pinned| pinned.full_snapshot.as_str());
     catalog.select(
         &rules.point,
@@ -46,13 +48,16 @@ pub(super) fn select(catalog: &mut Catalog, rules: &Rules) -> Result<(), Unread>
     )
 }
 
+/// Returns the plan or the refusal, or else the manifests that have to be read before the next try.
 pub(super) fn try_plan(
     catalog: &mut Catalog,
     rules: &Rules,
     recipients: impl FnOnce() -> snapstore::Result<Vec<String>>,
-) -> Result<Result<Plan, Refusal>, Unread> {
+) -> Result<Result<Plan, Refusal>, UnreadManifests> {
     select(catalog, rules)?;
     let planned = choose(catalog, rules)?;
+    // A snapshot whose manifest is still uploading may have the newest writes, or be what the chain lacks. So it is
+    // worth waiting for, unless there is a plan and that is pinned or isn't for a restore.
     let may_lack_writes = rules.purpose == Purpose::Restore && rules.pinned.is_none();
     if let Some(pending) = catalog.awaiting_manifest()
         && (planned.is_err() || may_lack_writes)
@@ -61,7 +66,7 @@ pub(super) fn try_plan(
     }
     Ok(planned.and_then(|plan| {
         if rules.purpose != Purpose::Survey && plan.recipients().next().is_some() {
-            require_keys(&plan, &recipients()?)?;
+            require_encryption_keys(&plan, &recipients()?)?;
         }
         if let Some(destination) = &rules.destination {
             destination.admit(&plan)?;
@@ -70,10 +75,12 @@ pub(super) fn try_plan(
     }))
 }
 
-fn choose(catalog: &mut Catalog, rules: &Rules) -> Result<Result<Plan, Refusal>, Unread> {
+/// Chooses the chain, applies [`OnDamage`], and compares the result with the members' records.
+fn choose(catalog: &mut Catalog, rules: &Rules) -> Result<Result<Plan, Refusal>, UnreadManifests> {
     let (mut chosen, mut gap) = (catalog.checked_chain(&rules.point, false)?, None);
     if let (Err(cause), OnDamage::FallBack { min_revision }) = (&chosen, rules.on_damage) {
         let fallback = catalog.checked_chain(&rules.point, true)?;
+        // If the fallback would lose more than the rules allow, the original error stands.
         if !fallback
             .as_ref()
             .is_ok_and(|fallback| fallback.chain.end < min_revision)
@@ -88,15 +95,15 @@ fn choose(catalog: &mut Catalog, rules: &Rules) -> Result<Result<Plan, Refusal>,
         lost,
     } = match chosen {
         Ok(chosen) => chosen,
-        Err(cause) => return Ok(Err(without_chain(catalog, rules, cause))),
+        Err(cause) => return Ok(Err(refusal_without_chain(catalog, rules, cause))),
     };
     if let (Some(damaged), OnDamage::Refuse) = (left_out.first(), rules.on_damage) {
         return Ok(Err(Refusal::Unusable(damaged.clone())));
     }
     let newest = catalog.newest_metadata()?;
-    let mut passed_over = catalog.set_aside(chain.end);
+    let mut passed_over = catalog.excluded_and_unknown(chain.end);
     if rules.point == RestorePoint::Latest {
-        passed_over.extend(catalog.rival_of(&chain)?);
+        passed_over.extend(catalog.newer_foreign_snapshot(&chain)?);
     }
     let planned = |link: &SnapshotRef| PlannedSnapshot {
         stored: catalog.stored(link.index).clone(),
@@ -106,7 +113,8 @@ fn choose(catalog: &mut Catalog, rules: &Rules) -> Result<Result<Plan, Refusal>,
             .cloned(),
     };
     let signed = catalog.manifest(chain.base.index).and_then(ReadManifest::signed);
-    // A time after the last snapshot of the running cluster means its newest state too.
+    // Only a restore of the newest state has to reach the recorded revision. A time after the last snapshot of the
+    // running cluster asks for the newest state too.
     let last = chain.deltas.last().unwrap_or(&chain.base);
     let is_newest = match rules.point {
         RestorePoint::Latest => true,
@@ -137,21 +145,24 @@ fn choose(catalog: &mut Catalog, rules: &Rules) -> Result<Result<Plan, Refusal>,
     }))
 }
 
-fn without_chain(catalog: &Catalog, rules: &Rules, cause: ChainError) -> Refusal {
+/// Picks the refusal that best explains why there is no chain.
+fn refusal_without_chain(catalog: &Catalog, rules: &Rules, cause: ChainError) -> Refusal {
     let is_damage = matches!(cause, ChainError::Damaged(_));
     if rules.pinned.is_some() && !is_damage {
         return Refusal::PlanChanged(cause.to_string());
     }
-    let mut passed_over = catalog.set_aside(0);
+    let mut passed_over = catalog.excluded_and_unknown(0);
     passed_over.extend(catalog.newest_of_other_clusters(&rules.point));
     let end = (rules.point == RestorePoint::Latest).then(|| catalog.last_revision());
     match rules.recorded.compare(end, None) {
+        // Nothing in the store explains the failure, but the members have recorded backups, so those are gone.
         Err(behind) if !is_damage && passed_over.is_empty() => behind.into(),
         _ => Refusal::NoChain { cause, passed_over },
     }
 }
 
-fn require_keys(plan: &Plan, recipients: &[String]) -> snapstore::Result<()> {
+/// Fails if a snapshot of the plan is encrypted for a key that the reader lacks.
+fn require_encryption_keys(plan: &Plan, recipients: &[String]) -> snapstore::Result<()> {
     for snapshot in plan.snapshots() {
         if let Some(key) = snapshot
             .metadata()

@@ -1,5 +1,17 @@
-//! What the members have recorded about their backups. Whoever can write to the store can remove the newest snapshots, or
-//! put those of another Etcd there, and leave a chain without a fault. The records are beyond their reach.
+//! Compares backups with what the members have recorded about them in their EtcdMembers.
+//!
+//! Whoever can write to the store can delete the newest snapshots, or put those of another Etcd there. What remains is
+//! a valid chain, and even its signatures may be right. Only the records, which aren't in the store, reveal that.
+//!
+//! # Invariants
+//!
+//! - Backups whose newest state is among abandoned revisions are refused. Restoring them would undo a rewind.
+//! - Any other mismatch is refused if the restore is strict, and otherwise reported.
+//!
+//! # Example
+//!
+//! The members have recorded a delta up to revision 20, but the store's chain ends at 14. A restore of the newest state
+//! gets [`Mismatch::Behind`]. A restore to revision 14 gets no mismatch, because it asks for an earlier state.
 
 use std::ops::Range;
 
@@ -10,14 +22,15 @@ use snapstore::manifest::Manifest;
 pub struct Recorded {
     pub last_stored: Option<LastStored>,
     pub owner: Option<Owner>,
-    /// Revisions that a rewind or a recovery has given up. Backups that end among them are refused in any case.
+    /// Revisions that a rewind or a recovery has given up. Backups that end among them are refused even if `is_strict`
+    /// is false.
     pub abandoned: Option<Range<i64>>,
-    /// Whether a mismatch is refused. Otherwise the plan only names it: it also follows from a switch to the second
-    /// store, and from taking backups out of use.
+    /// Whether a mismatch is refused, or only reported in the plan. A mismatch also has harmless causes: a switch to
+    /// the second store, or backups that were taken out of use.
     pub is_strict: bool,
 }
 
-/// How far the backups have reached.
+/// The newest snapshot that a member has recorded as stored.
 #[derive(Debug, Clone)]
 pub struct LastStored {
     /// The snapshot, as messages call it.
@@ -29,11 +42,11 @@ pub struct LastStored {
 #[derive(Debug, Clone, Default)]
 pub struct Owner {
     pub uid: String,
-    /// Its namespace and name, which backups from before its creation should have too.
+    /// The Etcd's `<namespace>/<name>`. Backups from before the Etcd was created are expected to have the same one.
     pub name: String,
     /// The clusters that its members were last in.
     pub clusters: Vec<String>,
-    /// The full snapshots that its members have last continued.
+    /// The names of the full snapshots that the members have recorded as their latest.
     pub fulls: Vec<String>,
     /// Whether any of its members has ever run etcd.
     pub has_run: bool,
@@ -69,8 +82,11 @@ impl Mismatch {
 }
 
 impl Recorded {
-    /// Compares data with the records. `end`: its last revision, unless an earlier state was asked for. `signed`: the
-    /// manifest of its full snapshot, if that is signed. Returns a mismatch that is only worth a warning.
+    /// Compares the data of a restore with the records. Returns `Err` for a mismatch that refuses the restore, and
+    /// `Ok(Some(_))` for one that is only worth a warning.
+    ///
+    /// `end` is the last revision of the data, or `None` if an earlier state was asked for. `signed` is the manifest of
+    /// the full snapshot if it is signed: an unsigned one proves nothing about its owner.
     pub fn compare(&self, end: Option<i64>, signed: Option<&Manifest>) -> Result<Option<Mismatch>, Mismatch> {
         if let Some((found, abandoned)) = end.zip(self.abandoned.as_ref())
             && abandoned.contains(&found)
@@ -100,9 +116,11 @@ impl Recorded {
 }
 
 impl Owner {
+    /// Describes the other Etcd that `full` was signed for. `None` if the snapshot may be this Etcd's.
     fn other_owner(&self, full: &Manifest) -> Option<String> {
         let metadata = &full.metadata;
-        // An Etcd that was created again, on its volumes or from its backups, goes on with a chain of the earlier one.
+        // An Etcd that was created again, on its volumes or from its backups, has a new UID, but continues a chain of
+        // the earlier one.
         let continues = metadata
             .cluster_id
             .as_ref()
@@ -114,6 +132,7 @@ impl Owner {
         if metadata.etcd_uid.as_ref() == Some(&self.uid) || continues {
             return None;
         }
+        // Once the Etcd has run, its backups have to match the records. Before that, only the name can be compared.
         if self.has_run {
             let name = metadata.etcd.as_deref().unwrap_or("the one");
             return Some(format!("{name} with cluster {}", metadata.cluster_id.as_ref()?));

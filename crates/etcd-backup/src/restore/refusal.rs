@@ -1,4 +1,4 @@
-//! Why backups aren't restored, and whether waiting helps.
+//! The reasons for which a restore is refused, and whether a retry can help.
 
 use std::io;
 
@@ -16,7 +16,8 @@ pub enum Refusal {
     /// The store can't be read, or a key is missing.
     #[error(transparent)]
     Store(#[from] snapstore::Error),
-    /// Without this snapshot the newest state may be lost; with it, something may be restored that nobody has signed.
+    /// A new snapshot has no manifest yet. Leaving it out could lose the newest writes, and using it could restore
+    /// unsigned data.
     #[error("snapshot {0} was stored a moment ago, and has no manifest yet: that takes a minute at most")]
     ManifestPending(SnapshotName),
     #[error("{0} is in the future: check the time zone")]
@@ -30,7 +31,7 @@ pub enum Refusal {
     /// A snapshot of the chain is damaged, whether or not others could replace it.
     #[error("{0}")]
     Unusable(UnusableSnapshot),
-    /// A snapshot couldn't be read, which says nothing about it.
+    /// A snapshot couldn't be read. That doesn't mean that it is damaged.
     #[error("{snapshot}: {reason}")]
     Unreadable {
         snapshot: String,
@@ -61,7 +62,7 @@ pub enum Refusal {
         .size.div_ceil(MIB), .quota / MIB
     )]
     QuotaTooSmall { size: u64, quota: u64 },
-    /// Has what doesn't fit.
+    /// The text describes what doesn't fit.
     #[error("the volume has no room for {0}: raise spec.storageCapacity")]
     VolumeTooSmall(String),
     #[error("read the users in the restored data")]
@@ -71,7 +72,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The word in conditions, and in the reports of Jobs.
+    /// The reason in conditions, and in the reports of Jobs.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Store(error) => error.reason(),
@@ -92,7 +93,7 @@ impl Refusal {
         }
     }
 
-    /// Whether it stays until a person changes something. A task that gets such a refusal ends at once.
+    /// Whether retrying is pointless until a person changes something. A task that gets such a refusal ends at once.
     pub fn is_lasting(&self) -> bool {
         use ErrorKind::{AccessDenied, BucketNotFound, CredentialsUnavailable, InvalidConfig};
         use assemble::Error::{NoTime, RevisionTooHigh, TargetCompacted, TargetNotReached, TimeUnknown};
@@ -145,7 +146,7 @@ impl Refusal {
         }
     }
 
-    /// Whether the backups may be intact, and the settings of the Etcd, or the flags, are in the way.
+    /// Whether the cause is in the Etcd's spec or in the flags, so that the backups themselves may be intact.
     pub fn needs_other_spec(&self) -> bool {
         self.missing_setting().is_some()
             || matches!(

@@ -1,4 +1,4 @@
-//! What is to be restored, for whom, and what may be given up for it.
+//! The caller's input to a restore plan: which state, of which Etcd, and how much may be lost.
 
 use super::{destination::Destination, plan::PinnedPlan, recorded::Recorded};
 use crate::catalog::RestorePoint;
@@ -15,6 +15,7 @@ pub struct Rules {
     pub on_damage: OnDamage,
     /// The plan that a person has consented to. Any other is refused.
     pub pinned: Option<PinnedPlan>,
+    /// What the members have recorded about their backups. The plan is compared with it.
     pub recorded: Recorded,
     /// `None` if no cluster is to start on the data.
     pub destination: Option<Destination>,
@@ -34,23 +35,27 @@ impl Rules {
 /// What the caller does with the plan.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Purpose {
-    /// Makes a cluster of it. A snapshot that still lacks its manifest may have the last writes, and is waited for.
+    /// The caller makes a cluster from the plan. A snapshot that still lacks its manifest may have the last writes, so
+    /// the plan is refused until the manifest is there or has timed out.
     #[default]
     Restore,
-    /// Reads its snapshots beside a cluster that goes on storing new ones.
+    /// The caller reads the snapshots while the cluster may go on storing new ones, and doesn't wait for those.
     Check,
-    /// Only asks how far the backups reach, which needs no keys for decryption.
+    /// The caller only asks how far the backups reach, and so needs no keys for decryption.
     Survey,
 }
 
 /// What to do if a snapshot of the chain is damaged or missing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum OnDamage {
-    /// Refuse even if a detour exists. Whoever vouches for backups can't rely on one: retention may delete it.
+    /// Refuse even if other snapshots have the same revisions. Proofs and verifications can't rely on those, because
+    /// retention may delete them.
     Refuse,
-    /// Use other snapshots, if they have the same revisions.
+    /// Use other snapshots that have the same revisions, such as an older full snapshot and its deltas. No revision is
+    /// lost.
     #[default]
     Detour,
-    /// Without a detour, give up the revisions after the damage, but none up to `min_revision`.
+    /// Like `Detour`. If that is impossible, give up the revisions from the damage on, provided that the chain still
+    /// reaches `min_revision`.
     FallBack { min_revision: i64 },
 }

@@ -60,7 +60,7 @@ fn an_idle_time_before_a_rewind_is_covered() {
 }
 
 #[test]
-fn a_compaction_vouches_only_for_the_time_of_its_data() {
+fn a_compacted_snapshot_covers_only_the_time_of_its_data() {
     let names = [F8, D14, "Full-00000000-00000014-118.gz", F20];
     let stored = Timestamp::from_second(110).unwrap();
     let compacted = json!({"stateTime": stored});
@@ -115,7 +115,7 @@ fn a_time_before_all_backups_names_no_snapshot_of_the_rewound_cluster() {
 
 /// Cluster a was rewound to b. Then the Etcd was created again, and has restored c.
 #[test]
-fn a_recreated_etcd_goes_back_into_an_abandoned_history() {
+fn a_recreated_etcd_goes_back_into_an_abandoned_timeline() {
     let names = [
         F8,
         D14,
@@ -258,26 +258,32 @@ fn data_comes_back_neither_open_nor_locked() {
     use Replaces::{LostData, Nothing, Serving};
     let state = |revision, enabled| AuthState { revision, enabled };
     let (on, off) = (state(3, true), state(3, false));
+    let (later_on, later_off) = (state(5, true), state(4, false));
+    // Whether the steward that took the snapshot had a password.
+    let (with_password, without_password) = (true, false);
+    // The number of warnings, or the reason of the refusal.
+    let (accepted, warned) = (Ok(0), Ok(1));
+    let (unprotected, locked_out) = (Err("AuthenticationLost"), Err("CredentialsMissing"));
     for (restored, had_password, credentials, replaces, warnings) in [
-        (AuthState::INITIAL, true, Password, LostData, Ok(0)),
-        (off, true, Password, LostData, Err("AuthenticationLost")),
-        (off, true, Password, Nothing, Err("AuthenticationLost")),
-        (on, true, Credentials::None, Nothing, Err("CredentialsMissing")),
-        (on, true, Certificate, Nothing, Err("CredentialsMissing")),
-        (on, false, Certificate, LostData, Ok(0)),
-        (on, true, Password, Serving(on), Ok(0)),
-        (on, true, Password, Serving(state(5, true)), Ok(1)),
-        (on, true, Password, Serving(state(4, false)), Ok(1)),
+        (AuthState::INITIAL, with_password, Password, LostData, accepted),
+        (off, with_password, Password, LostData, unprotected),
+        (off, with_password, Password, Nothing, unprotected),
+        (on, with_password, Credentials::None, Nothing, locked_out),
+        (on, with_password, Certificate, Nothing, locked_out),
+        (on, without_password, Certificate, LostData, accepted),
+        (on, with_password, Password, Serving(on), accepted),
+        (on, with_password, Password, Serving(later_on), warned),
+        (on, with_password, Password, Serving(later_off), warned),
         (
             on,
-            true,
+            with_password,
             Credentials::None,
-            Serving(state(4, false)),
-            Err("CredentialsMissing"),
+            Serving(later_off),
+            locked_out,
         ),
-        (off, true, Password, Serving(on), Err("AuthenticationLost")),
-        (off, true, Own, Serving(on), Ok(1)),
-        (on, true, Own, Nothing, Ok(0)),
+        (off, with_password, Password, Serving(on), unprotected),
+        (off, with_password, Own, Serving(on), warned),
+        (on, with_password, Own, Nothing, accepted),
     ] {
         let destination = Destination {
             credentials: Some(credentials),

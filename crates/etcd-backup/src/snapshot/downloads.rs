@@ -1,4 +1,4 @@
-//! Downloads snapshots ahead of their reader: many ranges side by side, of one object or of several, in bounded memory.
+//! Prefetches snapshots for their reader, with concurrent range requests for one or several objects, in bounded memory.
 
 use std::{
     collections::VecDeque,
@@ -20,33 +20,34 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-/// Requests that one reader of a store has under way. At 30 ms each, they fetch 2,000 small objects a second.
+/// How many requests one reader of a store has in flight. At 30 ms each, they fetch 2,000 small objects a second.
 pub(crate) const MAX_CONCURRENT_REQUESTS: usize = 64;
 
-/// A range takes the place of one request for each so many of its bytes, until it is handed out: 16 MiB in all.
+/// A range holds one of the [`MAX_CONCURRENT_REQUESTS`] permits for each so many bytes, until its reader takes it. That
+/// limits the prefetched data to 16 MiB.
 const BYTES_PER_PERMIT: u64 = 256 << 10;
 const RANGE_BYTES: u64 = 2 << 20;
 
 /// A range that is being downloaded or waits for its reader: its chunks, and its share of the memory.
 type PendingRange = (AbortOnDropHandle<Result<Vec<Bytes>, Error>>, OwnedSemaphorePermit);
 
-/// An object to download, and where its ranges go.
-type Order = (Object, mpsc::UnboundedSender<PendingRange>);
+/// An object to download, and the channel to its reader.
+type QueuedObject = (Object, mpsc::UnboundedSender<PendingRange>);
 
 /// The downloads of one reader. Objects get memory in the order in which they are opened, so they have to be read or
 /// dropped in that order.
 #[derive(Debug)]
 pub(crate) struct Downloads {
     store: Arc<SnapshotStore>,
-    orders: mpsc::UnboundedSender<Order>,
+    queue: mpsc::UnboundedSender<QueuedObject>,
     /// Bytes that have arrived.
     pub(crate) downloaded: Arc<AtomicU64>,
 }
 
 impl Downloads {
-    /// Starts a task, which ends with the last object.
+    /// Spawns the task that requests the ranges. It ends once this value and all of its objects are dropped.
     pub(crate) fn start(store: &Arc<SnapshotStore>) -> Self {
-        let (orders, received) = mpsc::unbounded_channel();
+        let (queue, received) = mpsc::unbounded_channel();
         let downloaded = Arc::default();
         tokio::spawn(request_ranges(
             Arc::clone(store),
@@ -55,20 +56,22 @@ impl Downloads {
         ));
         Self {
             store: Arc::clone(store),
-            orders,
+            queue,
             downloaded,
         }
     }
 
-    /// The snapshot as an object of the storage engine. Opening it starts the download. It is read on a thread outside the
-    /// runtime, and that fails before the end if the bytes don't match the manifest.
+    /// Wraps a snapshot as an object of the storage engine. Opening it starts the download.
+    ///
+    /// Reading blocks, so it must happen outside the runtime. If the bytes don't match the manifest, it fails before it
+    /// returns the last of them.
     pub(crate) fn object(
         &self,
         stored: &StoredSnapshot,
         manifest: Option<Manifest>,
     ) -> etcd_storage::object::Object {
         let decoder = self.store.decoder(&stored.name, manifest.as_ref());
-        let (object, orders, runtime) = (stored.object.clone(), self.orders.clone(), Handle::current());
+        let (object, queue, runtime) = (stored.object.clone(), self.queue.clone(), Handle::current());
         etcd_storage::object::Object {
             name: stored.name.to_string(),
             // The decoder decompresses, within the size limit.
@@ -79,7 +82,7 @@ impl Downloads {
             open: Box::new(move || {
                 let (sender, ranges) = mpsc::unbounded_channel();
                 // If the task is gone, the reader finds its channel closed.
-                let _ = orders.send((object.clone(), sender));
+                let _ = queue.send((object.clone(), sender));
                 let download = Download {
                     ranges,
                     runtime: runtime.clone(),
@@ -99,11 +102,11 @@ impl Downloads {
 
 async fn request_ranges(
     store: Arc<SnapshotStore>,
-    mut orders: mpsc::UnboundedReceiver<Order>,
+    mut queue: mpsc::UnboundedReceiver<QueuedObject>,
     downloaded: Arc<AtomicU64>,
 ) {
     let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS));
-    while let Some((object, reader)) = orders.recv().await {
+    while let Some((object, reader)) = queue.recv().await {
         for range in split(object.size) {
             let needed = (range.end - range.start).div_ceil(BYTES_PER_PERMIT);
             let permit = Arc::clone(&permits).acquire_many_owned(needed.try_into().unwrap_or(1));
@@ -164,7 +167,7 @@ struct Download {
 }
 
 impl Download {
-    /// The last range is returned only if the object matches its manifest.
+    /// Waits for the next range. The last one is returned only if the whole object matches its manifest.
     fn next_range(&mut self) -> Result<Vec<Bytes>, Error> {
         let (request, _permit) = self
             .ranges
