@@ -1,5 +1,5 @@
-//! Turns the bytes of a stored snapshot into its content. Every reader gets it here, so that all of them decrypt, and none
-//! inflates an object without an end.
+//! Turns the bytes of a stored snapshot into its content. All readers go through this module, so that each of them
+//! decrypts, and none decompresses without a size limit.
 
 use std::{
     fmt,
@@ -16,8 +16,8 @@ use crate::{
     name::SnapshotName,
 };
 
-/// The most bytes that a snapshot may have after its decompression. A larger one is unreadable, not damaged: damage
-/// would allow a fall-back to older data.
+/// The most bytes that a snapshot may have after decompression. A larger one counts as unreadable, not as damaged,
+/// because damage would allow a fallback to older data.
 #[derive(Clone)]
 pub struct SizeLimit(Arc<dyn Fn() -> u64 + Send + Sync>);
 
@@ -53,7 +53,8 @@ pub struct ContentDecoder {
 }
 
 impl ContentDecoder {
-    /// Blocks for the first bytes. If the keys are at fault, the error wraps an [`Error`](crate::Error).
+    /// Blocks until the first bytes are read. If an encryption key is the problem, the error wraps an
+    /// [`Error`](crate::Error).
     pub fn open<'a>(&self, stored: impl Read + Send + 'a) -> io::Result<Box<dyn Read + Send + 'a>> {
         let plain = self
             .encryption

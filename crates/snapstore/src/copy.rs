@@ -1,10 +1,23 @@
-//! Copies backups from one store to another: the newest chain first, and the snapshots of a chain in the
-//! order of a restore, so that the target can always be restored from. Verifies every snapshot while it is
-//! copied. Skips what the target has, so that a copy can be repeated after an interruption.
+//! Copies backups from one store to another: the newest chain first, and each chain in the order of a restore.
+//!
+//! # Invariants
+//!
+//! - A snapshot is uploaded only after those before it in its chain, so an interrupted copy leaves no gap at the
+//!   target.
+//! - Each snapshot is verified while it is copied, and the upload of a damaged one fails.
+//! - A copy is idempotent: it skips what the target has. It overwrites an object only with [`CopyOptions::replace`],
+//!   and only after it has checked the original, which may be the damaged one.
+//!
+//! # Example
+//!
+//! The source has full snapshots at revisions 8 and 20, and deltas for 9 to 14, 15 to 20 and 21 to 26. The copy begins
+//! with the full snapshot at 20. That turns out to be damaged, so its delta is skipped, and the older chain is copied.
+//! Since that chain reaches revision 20 too, a second pass leaves the damaged snapshot out, and copies the delta for 21
+//! to 26 as part of the older chain. The summary reports no failure.
 
 mod compare;
-mod outcome;
 mod prepare;
+mod restorable;
 mod selection;
 mod verify;
 mod wait;
@@ -24,8 +37,8 @@ pub use self::{
 };
 use self::{
     compare::{Difference, compare},
-    outcome::Side,
     prepare::{PreparedSnapshot, prepare},
+    restorable::Side,
     selection::Selection,
 };
 use crate::{
@@ -42,9 +55,11 @@ const MAX_PREPARED: usize = 6;
 
 #[derive(Debug, Clone, Default)]
 pub struct CopyOptions {
-    /// Fail, before anything is written, unless a new Etcd on the target would restore from the selected snapshots.
-    /// A second store needs less: it may be shared, and its Etcd finds its own backups there. If it has encryption, it gets
-    /// no plain snapshots.
+    /// Whether a new Etcd is to restore from the target. If so, the copy fails before it writes anything, unless that
+    /// restore would use the selected snapshots.
+    ///
+    /// A second store skips this check: it may be shared, and its Etcd recognizes its own backups there. If a second
+    /// store has encryption, unencrypted snapshots aren't copied to it.
     pub for_new_etcd: bool,
     /// Copy only so many of the newest chains.
     pub max_backups: Option<usize>,
@@ -53,7 +68,7 @@ pub struct CopyOptions {
     /// Full snapshots that the policy doesn't count as verified, see [`retention::plan`]. Names without
     /// `.final`.
     pub unverified: BTreeSet<SnapshotName>,
-    /// Skip chains whose full snapshot is older.
+    /// Skip chains whose full snapshot is older than this.
     pub max_age: Option<SignedDuration>,
     /// Wait for the final snapshot of the source's cluster.
     pub wait_for_final: Option<WaitForFinal>,
@@ -104,7 +119,7 @@ pub struct CopySummary {
     pub bytes: u64,
     /// Snapshots that the target had before.
     pub present: usize,
-    /// Those of the copied snapshots of which the target had other bytes.
+    /// How many of the copied snapshots have replaced a differing object or manifest at the target.
     pub replaced: usize,
     /// The last revision of the selected snapshots.
     pub last_revision: Option<i64>,
@@ -116,8 +131,10 @@ pub struct CopySummary {
     pub failed: Vec<(SnapshotName, Error)>,
 }
 
-/// Copies the snapshots that `options` select. Fails if a store doesn't work. Failures of single snapshots
-/// are in the summary, except those of damaged ones whose revisions others have.
+/// Copies the snapshots that `options` select.
+///
+/// Fails if a whole store doesn't work. Failures of single snapshots are in the summary, except for a damaged snapshot
+/// whose revisions were copied with other snapshots.
 pub async fn copy(
     source: &SnapshotStore,
     target: &SnapshotStore,
@@ -136,7 +153,7 @@ pub async fn copy(
     options.compared.retain_listed(&listed);
     let mut listing = listed.clone();
     let mut summary = CopySummary::default();
-    // Each further pass has one snapshot less.
+    // Each further pass leaves out one more damaged snapshot, so the loop ends.
     loop {
         let pass = copy_listed(
             Side {
@@ -163,7 +180,8 @@ pub async fn copy(
     }
 }
 
-/// The listing without a snapshot that wasn't copied because it is damaged, if a copy of the rest has its revisions.
+/// Returns the listing without one damaged snapshot that has stopped the last pass, provided that another chain has its
+/// revisions. `None` if there is no such snapshot.
 async fn without_damaged(
     source: &SnapshotStore,
     listing: &Listing,
@@ -183,7 +201,7 @@ async fn without_damaged(
         let covering = chains.iter().find(|chain| chain.reaches(name.last_revision));
         if let Some(base) = covering.and_then(|chain| chain.base)
             && may_continue(source, &suspect, base).await
-            // It may have been the target that has spoiled it.
+            // Read the original again: the corruption may have happened at the target.
             && let Err(error) = prepare::check(source, &suspect).await
             && error.kind() == ErrorKind::Corrupt
         {
@@ -213,7 +231,7 @@ fn kept(listing: &Listing, options: &CopyOptions) -> Listing {
     retention::without_expired(listing, &decisions)
 }
 
-/// Copies what `options` select of `listing`, which is a part of the source's.
+/// One pass: copies what `options` select of `listing`, which is a subset of the source's listing.
 async fn copy_listed(
     source: Side<'_>,
     target: &SnapshotStore,
@@ -228,7 +246,7 @@ async fn copy_listed(
             store: target,
             listing: &before,
         };
-        outcome::check(source, target, &selection).await?;
+        restorable::check(source, target, &selection).await?;
     }
     let last_final = selection.names().filter(|name| name.is_final).max();
     let mut transfer = Transfer {
@@ -241,7 +259,7 @@ async fn copy_listed(
         summary: CopySummary {
             unusable: selection.unusable.clone(),
             last_revision: selection.names().map(|name| name.last_revision).max(),
-            has_final: last_final.is_some_and(|last| !wait::is_left_behind(last, source.listing)),
+            has_final: last_final.is_some_and(|last| !wait::is_superseded(last, source.listing)),
             ..CopySummary::default()
         },
     };
@@ -252,7 +270,7 @@ async fn copy_listed(
     if options.for_new_etcd {
         // A cluster may have begun to use the target meanwhile.
         let listing = &target.list().await?;
-        outcome::check(
+        restorable::check(
             source,
             Side {
                 store: target,
@@ -339,6 +357,7 @@ impl Transfer<'_> {
                 }
                 Ok(Presence::Missing) if only_encrypted => match self.source.is_encrypted(snapshot).await {
                     Ok(true) => missing.push(snapshot),
+                    // The rest of the chain is useless without this unencrypted snapshot.
                     Ok(false) => break,
                     Err(error) => return self.fail(snapshot, error),
                 },
@@ -417,7 +436,8 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    /// Deletes a wrong manifest that the target has without its snapshot. It would spoil the new copy.
+    /// Deletes a manifest that the target has without its snapshot, if it differs from the original's. The new copy
+    /// would fail its check against that manifest.
     async fn clear_orphan(&self, snapshot: &StoredSnapshot) -> Result<()> {
         let name = snapshot.name.clone().with_final(false);
         let Some(orphan) = self.orphans.iter().find(|orphan| orphan.snapshot == name) else {

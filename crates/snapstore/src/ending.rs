@@ -1,6 +1,8 @@
-//! What the newest snapshots of a cluster say about its end. Gardener requests a final snapshot of a running cluster, and
-//! deletes the cluster minutes later. Any write or restart in between voids that snapshot, so the request itself is passed on
-//! from manifest to manifest. See docs/design/0047-requested-ends.md.
+//! Reads from a cluster's newest snapshots whether it has ended, or has been asked to.
+//!
+//! Gardener requests a final snapshot of a running cluster, and deletes the cluster minutes later. After any write or
+//! restart in between, that snapshot isn't the last one. So each later manifest repeats the request, and a copy can
+//! still tell that the cluster is about to end. See docs/design/0047-requested-ends.md.
 
 use std::time::Duration;
 
@@ -16,9 +18,11 @@ pub const SILENCE: Duration = Duration::from_secs(20);
 /// A write that comes this long after the request withdraws it.
 pub const GRACE_PERIOD: Duration = Duration::from_hours(1);
 
-/// etcd-backup-restore looks for a final snapshot among so many of the newest full ones.
+/// How many of the newest snapshots are examined. etcd-backup-restore looks for a final snapshot among as many full
+/// ones.
 const MAX_SNAPSHOTS: usize = 4;
 
+/// What the newest snapshots say about the end of their cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Ending {
     /// Whether the newest snapshot is final, or is the copy of a final one.
@@ -36,7 +40,8 @@ impl Ending {
             return Ok(ending);
         };
         if newest.manifest.is_some() {
-            // Only a write withdraws a request. A compaction that began before the request may have the newest name.
+            // Only a write withdraws a request, so all snapshots at the newest revision count. The one with the newest
+            // name may lack the request, if it comes from a compaction that began earlier.
             snapshots.retain(|stored| stored.name.last_revision == newest.name.last_revision);
         } else {
             snapshots.retain(|stored| stored.name.kind == SnapshotKind::Full);

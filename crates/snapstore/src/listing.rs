@@ -37,13 +37,13 @@ impl StoredSnapshot {
         !self.excluded && self.object.size > HASH_SIZE
     }
 
-    /// What the store calls it. That differs from its `name` if it is a plain snapshot file.
+    /// The last part of the object's key. It differs from `name` for a plain snapshot file.
     pub fn file_name(&self) -> &str {
         self.object.key.rsplit('/').next().unwrap_or_default()
     }
 
-    /// The time in the name, but none after the store got the snapshot: the clock of the node may have been
-    /// ahead.
+    /// When the snapshot was taken: the time in its name, but no later than the store received it. The node's clock may
+    /// have been ahead.
     pub fn taken_at(&self) -> Timestamp {
         let named = self.name.created_on;
         self.object
@@ -52,7 +52,7 @@ impl StoredSnapshot {
     }
 }
 
-/// A snapshot that is older and has no manifest won't get one.
+/// How long after a snapshot its manifest may still arrive.
 pub(crate) const MANIFEST_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
 /// Every snapshot ends with a SHA-256.
@@ -111,7 +111,7 @@ impl Listing {
         self.snapshots.is_empty() && others
     }
 
-    /// All snapshots, also those that await their manifest.
+    /// All snapshots, including those that await their manifest.
     pub(crate) fn stored(&self) -> impl Iterator<Item = &StoredSnapshot> {
         self.snapshots.iter().chain(&self.awaiting_manifest)
     }
@@ -119,7 +119,8 @@ impl Listing {
     /// Moves new snapshots without a manifest to [`awaiting_manifest`](Self::awaiting_manifest).
     pub(crate) fn separate_awaiting_manifest(&mut self, now: Timestamp) {
         let is_waiting = |stored: &mut StoredSnapshot| {
-            // The name has the time at which the snapshot was begun. It is useless if the clock was ahead.
+            // The time in the name is when the snapshot was begun. One in the future comes from a wrong clock, and
+            // would prolong the wait.
             let named = Some(stored.name.created_on).filter(|named| *named <= now);
             let stored_at = stored.object.last_modified.max(named);
             stored.manifest.is_none() && stored_at.is_some_and(|at| now.duration_since(at) < MANIFEST_TIMEOUT)
@@ -238,7 +239,7 @@ mod tests {
         }
     }
 
-    /// Otherwise restores would wait until that time.
+    /// Otherwise restores would wait until the time in the name.
     #[test]
     fn names_from_the_future_do_not_prolong_the_wait_for_a_manifest() {
         let now = Timestamp::from_second(1_700_000_000).unwrap();

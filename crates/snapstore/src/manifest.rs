@@ -46,14 +46,14 @@ pub struct Manifest {
     pub metadata: SnapshotMetadata,
 }
 
-/// What can't be determined from a snapshot itself.
+/// The facts about a snapshot that can't be read from the snapshot itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SnapshotMetadata {
     /// ID of the etcd cluster, in hexadecimal digits.
     #[serde(rename = "clusterID", skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// The clusters that this one has replaced.
+    /// The cluster's ID, and those of the clusters that it has replaced.
     #[serde(skip_serializing_if = "Lineage::replaces_nothing")]
     pub lineage: Lineage,
     /// Version of the etcd that wrote the data. Older minor versions can't read it.
@@ -81,13 +81,15 @@ pub struct SnapshotMetadata {
     /// Whether the schedule has caused a full snapshot. Releases up to 0.2.0 don't say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scheduled: Option<bool>,
-    /// Set by the store if the snapshot is final. The name of a copy doesn't say so.
+    /// Whether the snapshot is final. [`SnapshotStore`](crate::SnapshotStore) sets it from the name, because a copy may
+    /// drop `.final` from its own name.
     #[serde(rename = "final", skip_serializing_if = "std::ops::Not::not")]
     pub is_final: bool,
-    /// When a final snapshot of the running cluster was requested, while that request stands: see [`crate::ending`].
+    /// When a final snapshot of the running cluster was requested, unless that was withdrawn: see [`crate::ending`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub final_requested_at: Option<Timestamp>,
-    /// Only of compacted snapshots: when the cluster had this state. The name has the later time of the compaction.
+    /// For a compacted snapshot, the time at which the cluster had this state. The name has the later time of the
+    /// compaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_time: Option<Timestamp>,
     /// SHA-256 of the uncompressed database. Only of full snapshots.
@@ -110,11 +112,11 @@ pub struct SnapshotMetadata {
     pub encryption: Option<Box<EncryptedWith>>,
 }
 
-/// The key that opens a snapshot.
+/// Identifies the key that decrypts a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EncryptedWith {
-    /// The name that its file had.
+    /// The name of the key's file when the snapshot was encrypted.
     pub key: String,
     /// The public key, up to 62 characters.
     pub recipient: String,
@@ -124,7 +126,7 @@ pub struct EncryptedWith {
 }
 
 impl SnapshotMetadata {
-    /// Where the snapshot of this name comes from. `None` if the manifest doesn't name the cluster.
+    /// What this manifest of the snapshot `name` says about its cluster. `None` if it names no cluster.
     pub fn origin(&self, name: &SnapshotName) -> Option<Origin> {
         let cluster = self.cluster_id.clone()?;
         Some(Origin {
@@ -144,8 +146,8 @@ impl SnapshotMetadata {
     }
 }
 
-/// An event of a snapshot's last revision. A cluster that has the same event at that revision has the
-/// snapshot's history.
+/// An event of a snapshot's last revision. If a cluster has the same event at that revision, the snapshot is taken to
+/// be of that cluster's timeline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LastEvent {
@@ -171,12 +173,12 @@ pub(crate) fn file_name(snapshot: &SnapshotName) -> String {
     format!("{PREFIX}{}", snapshot_name(snapshot))
 }
 
-/// Makes a manifest, signed if there is a key. `digest`: that of the stored snapshot.
+/// Makes the envelope with a snapshot's manifest, signed if there is a key. `digest` is that of the snapshot as stored.
 pub(crate) fn encode(
     name: &SnapshotName,
     digest: &Digest,
     metadata: SnapshotMetadata,
-    key: Option<&keys::Key>,
+    key: Option<&Key>,
 ) -> Result<Bytes> {
     let manifest = Manifest {
         snapshot: snapshot_name(name),
@@ -194,7 +196,7 @@ pub(crate) fn encode(
 }
 
 impl Manifest {
-    /// Reads the manifest of `snapshot` from its envelope, without a look at the signature.
+    /// Reads the manifest of `snapshot` from its envelope, without verifying the signature.
     pub fn unverified(envelope: &[u8], snapshot: &SnapshotName) -> Option<Self> {
         Envelope::verify(envelope, snapshot, &[]).into_manifest()
     }
@@ -234,7 +236,7 @@ struct Signature {
 
 impl Envelope {
     /// Signs if there is a key.
-    fn encode(manifest: &Manifest, key: Option<&keys::Key>) -> serde_json::Result<Vec<u8>> {
+    fn encode(manifest: &Manifest, key: Option<&Key>) -> serde_json::Result<Vec<u8>> {
         let payload = serde_json::to_vec(manifest)?;
         let message = pre_authentication(PAYLOAD_TYPE, &payload);
         let signatures = key.into_iter().flat_map(|key| {
@@ -251,7 +253,7 @@ impl Envelope {
     }
 
     /// Reads the manifest of `snapshot`, and verifies its signature.
-    fn verify(bytes: &[u8], snapshot: &SnapshotName, keys: &[keys::Key]) -> Attestation {
+    fn verify(bytes: &[u8], snapshot: &SnapshotName, keys: &[Key]) -> Attestation {
         let bad = |what: &str| Attestation::Invalid(format!("its manifest {what}"));
         let Ok(envelope) = serde_json::from_slice::<Self>(bytes) else {
             return bad("can't be read");
@@ -263,6 +265,7 @@ impl Envelope {
         let Ok(manifest) = serde_json::from_slice::<Manifest>(&payload) else {
             return bad("can't be understood");
         };
+        // Otherwise a signed snapshot could be stored under another name, together with its manifest.
         if !manifest.describes(snapshot) {
             return bad(&format!("is that of {}", manifest.snapshot));
         }
@@ -296,9 +299,8 @@ fn pre_authentication(payload_type: &str, payload: &[u8]) -> Vec<u8> {
     [head.as_bytes(), payload].concat()
 }
 
-// FOLDED: What a snapshot's manifest proves.
-
-/// The result of verifying a snapshot's manifest.
+/// The result of verifying a snapshot's manifest: what it proves about who has stored the snapshot.
+/// [`SignaturePolicy::check`] decides whether that is enough to use the snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Attestation {
     /// The snapshot has no manifest.
@@ -309,7 +311,7 @@ pub enum Attestation {
     Signed(Manifest),
     /// Signed with a key that isn't in the keyring.
     UnknownKey { manifest: Manifest, key: String },
-    /// Damaged or forged; has the reason.
+    /// The manifest is damaged or forged. The text is the reason.
     Invalid(String),
 }
 

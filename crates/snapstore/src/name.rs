@@ -25,7 +25,7 @@ pub struct SnapshotName {
     /// Without fractions of a second.
     pub created_on: Timestamp,
     pub compression: Compression,
-    /// Marks the last snapshot of a cluster that was deleted or moved.
+    /// Marks the last snapshot of a cluster, taken before a hibernation, a deletion or a control plane migration.
     pub is_final: bool,
 }
 
@@ -74,7 +74,7 @@ impl SnapshotName {
         Self { is_final, ..self }
     }
 
-    /// The snapshot as the planner of the storage engine sees it.
+    /// The snapshot as [`etcd_storage::chain::plan`] takes it. `index` lets the caller find it again.
     pub fn to_ref(&self, index: usize) -> SnapshotRef {
         SnapshotRef {
             kind: self.kind,
@@ -87,7 +87,8 @@ impl SnapshotName {
     }
 }
 
-/// Now, but at least a second after `before`: names have whole seconds.
+/// The time for the name of a new snapshot: now, but at least a second after `before`. Names have whole seconds, and
+/// this keeps them distinct and in order.
 pub fn next_time(before: Timestamp) -> Timestamp {
     let next = before.checked_add(SignedDuration::from_secs(1)).ok();
     whole_seconds(next.map_or_else(Timestamp::now, |next| next.max(Timestamp::now())))
@@ -161,7 +162,7 @@ impl FromStr for SnapshotName {
     }
 }
 
-/// No etcd reaches it, and adding to it doesn't overflow.
+/// The highest revision that a name may have. No etcd reaches it, and it leaves room to add to it without an overflow.
 const MAX_REVISION: i64 = i64::MAX - (1 << 40);
 
 fn revision(text: &str) -> Result<i64, NameError> {

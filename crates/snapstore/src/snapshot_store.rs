@@ -36,9 +36,10 @@ pub struct SnapshotStore {
     size_limit: SizeLimit,
     writes_manifests: bool,
     accepts_unknown_keys: bool,
-    /// Manifests that are still to be stored, by the names of their snapshots.
+    /// Manifests that are still to be stored, by the names of their snapshots. A retried [`put`](Self::put) finds its
+    /// manifest here, and doesn't upload the snapshot twice.
     pending_manifests: Mutex<HashMap<SnapshotName, PendingManifest>>,
-    /// The oldest first. Locked during a probe.
+    /// Objects that earlier probes have left in the store, the oldest first. Locked during a probe.
     pub(crate) left_probes: tokio::sync::Mutex<Vec<LeftProbe>>,
 }
 
@@ -82,8 +83,8 @@ impl SnapshotStore {
         }
     }
 
-    /// This store for a reader that needs no keys because it uses no data, like the check of a copy. Unless
-    /// signatures are required, a manifest that is signed with an unknown key counts as unsigned.
+    /// A view of this store for a reader that passes data on without using it, like a copy, and so needs no signing
+    /// keys. Unless signatures are required, a manifest that is signed with an unknown key counts as unsigned.
     #[must_use]
     pub fn accepting_unknown_keys(&self) -> Self {
         Self {
@@ -95,7 +96,7 @@ impl SnapshotStore {
         }
     }
 
-    /// The objects below the snapshots, manifests included.
+    /// The underlying object store, in which manifests are objects like any other.
     pub fn objects(&self) -> &dyn ObjectStore {
         self.objects.as_ref()
     }
@@ -127,7 +128,7 @@ impl SnapshotStore {
         let source = body.take_manifest();
         let key = match source {
             ManifestSource::New(_) => self.encryption.current_key()?,
-            // A copy keeps its bytes, so that its manifest stays true.
+            // A copy isn't encrypted again, so that the hash in its manifest stays valid.
             ManifestSource::Copy(_) => None,
         };
         if let Some(key) = &key {
@@ -138,7 +139,10 @@ impl SnapshotStore {
         }
         let stored = match self.find_uploaded(name).await? {
             Some(stored) => stored,
-            None => self.put_and_describe(name, body, source, key.as_ref()).await?,
+            None => {
+                self.put_and_prepare_manifest(name, body, source, key.as_ref())
+                    .await?
+            }
         };
         let manifest = self.put_pending_manifest(name).await?;
         Ok(StoredSnapshot { manifest, ..stored })
@@ -155,14 +159,15 @@ impl SnapshotStore {
         })
     }
 
-    async fn put_and_describe(
+    /// Uploads the snapshot, and adds its manifest to `pending_manifests`.
+    async fn put_and_prepare_manifest(
         &self,
         name: &SnapshotName,
         mut body: Body,
         source: ManifestSource,
         encrypted_with: Option<&Key>,
     ) -> Result<StoredSnapshot> {
-        // Before the snapshot is stored: one that can't be signed is of no use.
+        // Read the keys before the upload: a snapshot that can't be signed is of no use.
         let keys = self.keyring.keys()?;
         let (known, hasher) = (body.digest.take(), Arc::new(Mutex::new(Hasher::default())));
         if known.is_none() {
@@ -170,7 +175,8 @@ impl SnapshotStore {
             body = body.inspect(move |bytes| lock(&hasher).update(bytes));
         }
         let stored = self.put_snapshot(name, body).await;
-        // After any other error the object may be there all the same.
+        // Only these errors show that the upload left no snapshot. After any other, such as a lost response, the
+        // snapshot may be stored, and a retry needs its manifest.
         let refused = |error: &Error| matches!(error.kind(), ErrorKind::AlreadyExists | ErrorKind::Corrupt);
         if stored.as_ref().err().is_none_or(|error| !refused(error)) {
             let sent = known.unwrap_or_else(|| lock(&hasher).clone().finish());
@@ -230,8 +236,8 @@ impl SnapshotStore {
                     None => false,
                 };
                 lock(&self.pending_manifests).remove(name);
-                // An equal one is from an earlier upload whose response was lost. With any other the snapshot can't
-                // be used.
+                // An equal manifest is from an earlier upload whose response was lost. With a different one, the
+                // snapshot can't be used.
                 if is_same { Ok(None) } else { Err(error) }
             }
             Err(error) => Err(error),
@@ -303,7 +309,7 @@ impl SnapshotStore {
         Ok(head.concat() == encryption::MAGIC)
     }
 
-    /// What turns the stored bytes of a snapshot into its content.
+    /// Returns the decoder that decrypts and decompresses this snapshot.
     pub fn decoder(&self, name: &SnapshotName, manifest: Option<&Manifest>) -> ContentDecoder {
         ContentDecoder {
             name: name.clone(),
@@ -339,7 +345,7 @@ impl SnapshotStore {
         };
         match read.await {
             Ok(chunks) => Ok(Some(chunks.concat().into())),
-            // Deleted since the listing.
+            // The manifest was deleted since the listing.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }

@@ -1,5 +1,5 @@
-//! What every provider's store does: list, read, write and delete objects. What names and contents mean is
-//! the matter of [`SnapshotStore`](crate::SnapshotStore).
+//! The interface that each provider implements: list, read, write and delete objects.
+//! [`SnapshotStore`](crate::SnapshotStore) interprets their names and contents.
 
 use std::{fmt, ops::Range};
 
@@ -21,7 +21,7 @@ pub type ByteStream = BoxStream<'static, Result<Bytes>>;
 /// point.
 #[async_trait]
 pub trait ObjectStore: fmt::Debug + Send + Sync {
-    /// For messages: `s3://bucket/prefix`. Holds no secret.
+    /// The store's address for messages, such as `s3://bucket/prefix`. It contains no secret.
     fn location(&self) -> &str;
 
     /// Fails if the credential files can't be used as they are now. Calls may still work with earlier ones.

@@ -33,8 +33,10 @@ impl ComparisonCache {
         self.lock().retain(|name| listed.contains(name));
     }
 
-    /// Compares `pairs` of originals and copies by their manifests, several at a time: a day has thousands of deltas, and a
-    /// hibernation waits for them. Stops at a difference or an error, which the copy then finds and handles in its order.
+    /// Compares `pairs` of originals and copies by size and manifest, and caches the equal ones.
+    ///
+    /// The comparisons run concurrently, because a day has thousands of deltas and a hibernation waits for them. They
+    /// stop at the first difference or error, which the copy finds again and handles in the order of the chain.
     pub(super) async fn fill(
         &self,
         source: &SnapshotStore,
@@ -64,9 +66,9 @@ pub(super) enum Difference {
         target: u64,
     },
     Content,
-    /// The content is the same.
+    /// The content is the same, but the target's manifest is different or damaged.
     Manifest,
-    /// The content is the same: a copy was interrupted before the manifest.
+    /// The content is the same, but the target has no manifest, as after an interrupted copy.
     MissingManifest,
 }
 
@@ -107,7 +109,8 @@ pub(super) async fn compare(
         return Ok(None);
     }
     let manifest = match prepare::check_manifest(source, snapshot, original.as_deref()) {
-        // The target may have kept the manifest that is damaged at the source. The chain can go on there.
+        // The source's manifest is damaged, but the target may still have an intact one. If the content is the same,
+        // the copy is good, and the rest of the chain can follow it.
         Err(error) if error.kind() == ErrorKind::Corrupt && copied.is_some() && copied != original => {
             let is_same = prepare::check(target, existing).await? == source.digest(&snapshot.object).await?;
             return if is_same { Ok(None) } else { Err(error) };
@@ -126,7 +129,7 @@ pub(super) async fn compare(
         return Ok(original.map(|_| Difference::MissingManifest));
     }
     let is_right = if manifest.is_some() {
-        // Only the bytes show a damaged signature to a copy without keys.
+        // A copy may have no signing keys, so only comparing the bytes reveals a damaged signature.
         original == copied
     } else {
         match target.verify_manifest(copied.as_deref(), &existing.name)? {

@@ -57,7 +57,8 @@ pub(super) async fn check(source: &SnapshotStore, snapshot: &StoredSnapshot) -> 
     read.map_err(|error| upload_error(error, snapshot))
 }
 
-/// Like [`check`], but also fails for an encrypted snapshot of which there is neither the key nor a manifest.
+/// Like [`check`], but also fails for an encrypted snapshot that can't be checked, because there is neither its key nor
+/// a manifest.
 pub(super) async fn prove_intact(source: &SnapshotStore, snapshot: &StoredSnapshot) -> Result<()> {
     let envelope = source.envelope(snapshot).await?;
     if check_manifest(source, snapshot, envelope.as_deref())?.is_none() {
@@ -78,8 +79,8 @@ impl PreparedSnapshot {
     }
 }
 
-/// Returns the manifest, if there is one. A copy needs no keys: whoever uses the snapshot verifies signatures
-/// with unknown ones.
+/// Checks a snapshot's manifest, and returns it if there is one. Unless signatures are required, one with an unknown
+/// key is accepted: whoever restores the copy verifies it.
 pub(super) fn check_manifest(
     source: &SnapshotStore,
     snapshot: &StoredSnapshot,
@@ -113,14 +114,14 @@ async fn read(
     Ok(verify::verify_snapshot(stream, decoder).boxed())
 }
 
-/// The error of a failed upload, or the one that interrupted the reading of its content.
+/// If an upload failed because its content couldn't be read, returns that cause. Otherwise returns `error`.
 pub(super) fn upload_error(error: Error, snapshot: &StoredSnapshot) -> Error {
     error
         .into_source::<io::Error>()
         .map_or_else(|error| error, |cause| read_error(cause, snapshot))
 }
 
-/// The store's error, or what is wrong with the snapshot.
+/// Unwraps an error of the store. Any other error means that the snapshot is damaged.
 fn read_error(error: io::Error, snapshot: &StoredSnapshot) -> Error {
     error.downcast::<Error>().unwrap_or_else(|error| {
         let action = format!("check snapshot {}", snapshot.object.key);

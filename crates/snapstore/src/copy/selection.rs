@@ -22,6 +22,7 @@ pub(super) struct Selection<'a> {
 impl<'a> Selection<'a> {
     pub(super) fn new(listing: &'a Listing, options: &CopyOptions) -> Self {
         let now = Timestamp::now();
+        // Select once with unusable full snapshots too, to learn which of them fall within the limits.
         let wanted = select(listing, options, now, |full| !full.excluded);
         let wanted = wanted.iter().flat_map(Chain::snapshots);
         let unusable = wanted.filter(|stored| !stored.excluded && !stored.is_usable());

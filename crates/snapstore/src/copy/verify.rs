@@ -59,7 +59,8 @@ pub(super) fn verify_snapshot(
     })
 }
 
-/// Reads a snapshot to its end. A copy needs no encryption key: without it, the manifest shows damage.
+/// Reads a snapshot to its end, and verifies its content. If the encryption key is missing, the content isn't verified,
+/// and only the hash in the manifest can reveal damage.
 fn verify_stored(decoder: &ContentDecoder, mut stored: impl Read + Send) -> io::Result<()> {
     let name = &decoder.name;
     let verified = decoder

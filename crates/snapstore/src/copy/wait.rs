@@ -1,4 +1,5 @@
-//! Waits for the final snapshot of a cluster that is being deleted or moved, and for manifests that are on their way.
+//! Waits for the final snapshot of a cluster, as in a control plane migration, and for manifests that are still
+//! uploading.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -36,8 +37,8 @@ pub enum OnTimeout {
     /// Fail with [`ErrorKind::NoFinalSnapshot`].
     #[default]
     Fail,
-    /// Copy the existing snapshots, as etcd-backup-restore does. Such a copy can do without a final snapshot, so it also
-    /// stops waiting when a source has gone silent after one was requested.
+    /// Copy the existing snapshots, as etcd-backup-restore does. Such a copy can do without a final snapshot, so it
+    /// also stops waiting when a source has gone silent after one was requested.
     CopyAnyway,
 }
 
@@ -51,7 +52,8 @@ impl Default for WaitForFinal {
     }
 }
 
-/// Returns the listing that ends with a final snapshot, or another one if the copy doesn't need that: see [`OnTimeout`].
+/// Lists the source until it ends with a final snapshot, and returns that listing. With [`OnTimeout::CopyAnyway`], the
+/// listing may lack one.
 pub(super) async fn for_final(
     source: &SnapshotStore,
     wait: &WaitForFinal,
@@ -97,7 +99,8 @@ pub(super) async fn for_manifests(source: &SnapshotStore, mut listing: Listing) 
     Ok(listing)
 }
 
-/// Whether the newest full snapshot or the newest delta was stored a moment ago, and lacks the manifest that others have.
+/// Whether the newest full snapshot or the newest delta was stored a moment ago, and lacks a manifest although other
+/// snapshots have one.
 fn expects_manifest(listing: &Listing) -> bool {
     let mut separated = listing.clone();
     if listing.snapshots.iter().any(|stored| stored.manifest.is_some()) {
@@ -120,7 +123,7 @@ fn timed_out(source: &SnapshotStore, wait: &WaitForFinal, listing: Listing) -> R
     let action = format!("wait for the final snapshot in {}", source.location());
     let last = listing.snapshots.iter().rfind(|stored| stored.name.is_final);
     let outdated = last
-        .filter(|last| is_left_behind(&last.name, &listing))
+        .filter(|last| is_superseded(&last.name, &listing))
         .map(|last| format!(" (the cluster has stored snapshots since {})", last.name));
     let detail = format!(
         "there is none after {:?}{}; hibernate the Etcd or take a final snapshot, and copy again",
@@ -130,7 +133,8 @@ fn timed_out(source: &SnapshotStore, wait: &WaitForFinal, listing: Listing) -> R
     Err(Error::new(ErrorKind::NoFinalSnapshot, action, detail))
 }
 
-/// Whether the end of the cluster was requested, and it stores nothing any more.
+/// Whether a final snapshot was requested, and the cluster has stored nothing for [`SILENCE`]. While the request
+/// stands, each write is stored within seconds, so the store then has all of them.
 async fn has_ended(source: &SnapshotStore, listing: &Listing) -> bool {
     let now = Timestamp::now();
     let is_old = |stored: &StoredSnapshot| {
@@ -144,9 +148,10 @@ async fn has_ended(source: &SnapshotStore, listing: &Listing) -> bool {
             .is_ok_and(|ending| ending.requested_at.is_some())
 }
 
+/// Whether the listing has a usable final snapshot that nothing has superseded.
 fn ends_with_final(listing: &Listing) -> bool {
     let mut listing = listing.clone();
-    // A manifest is stored after its snapshot, and a copy without it has no signature.
+    // A final snapshot counts only once its manifest has followed, or the copy would lack the signature.
     if listing.snapshots.iter().any(|stored| stored.manifest.is_some()) {
         listing.separate_awaiting_manifest(Timestamp::now());
     }
@@ -154,12 +159,14 @@ fn ends_with_final(listing: &Listing) -> bool {
         stored.name.kind == SnapshotKind::Full && stored.name.is_final && stored.is_usable()
     };
     let last = listing.snapshots.iter().rfind(is_final);
-    last.is_some_and(|last| !is_left_behind(&last.name, &listing))
+    last.is_some_and(|last| !is_superseded(&last.name, &listing))
 }
 
-/// Whether the cluster went on after the snapshot `last`. A cluster that wakes up shows that before its first
-/// write, with a full snapshot of the same revision. Snapshots that can't be read are evidence too.
-pub(super) fn is_left_behind(last: &SnapshotName, listing: &Listing) -> bool {
+/// Whether the cluster went on after the final snapshot `last`.
+///
+/// A cluster that wakes from hibernation shows that before its first write, with a full snapshot at the same revision.
+/// Snapshots that can't be read count too.
+pub(super) fn is_superseded(last: &SnapshotName, listing: &Listing) -> bool {
     let included = listing.stored().filter(|stored| !stored.excluded);
     let unreadable = listing.unknown.iter().filter_map(UnknownObject::snapshot_name);
     included

@@ -112,15 +112,17 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// One signature for each reading of the file. Releases up to 0.2.0 look only at the first.
+    /// Signs with the file's bytes, and also with its normalized text if that differs. The bytes come first, because
+    /// releases up to 0.2.0 verify only the first signature.
     pub(super) fn sign(&self, message: &[u8]) -> Vec<Vec<u8>> {
-        let mut readings = vec![&self.content.verbatim[..], self.content.secret()];
-        readings.dedup();
-        let macs = readings.into_iter().filter_map(|secret| mac(secret, message));
+        let mut secrets = vec![&self.content.verbatim[..], self.content.secret()];
+        secrets.dedup();
+        let macs = secrets.into_iter().filter_map(|secret| mac(secret, message));
         macs.map(|mac| mac.finalize().into_bytes().to_vec()).collect()
     }
 
-    /// Compares in constant time.
+    /// Whether `signature` was made with this key, in any of the forms in which its file may have been saved. Compares
+    /// in constant time.
     pub(super) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         let matches =
             |secret: &[u8]| mac(secret, message).is_some_and(|mac| mac.verify_slice(signature).is_ok());
@@ -206,7 +208,7 @@ impl Keyring {
         for entry in fs::read_dir(folder).map_err(unreadable)? {
             let entry = entry.map_err(unreadable)?;
             let id = entry.file_name().to_string_lossy().into_owned();
-            // The kubelet's own entries, by which it replaces a Secret's content.
+            // Names with `..` are the kubelet's own entries, with which it swaps a Secret's content atomically.
             if !id.starts_with("..") {
                 keys.push(read(&entry.path(), id).map_err(unreadable)?);
             }

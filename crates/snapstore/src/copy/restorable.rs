@@ -1,5 +1,5 @@
-//! Checks that a restore from the target will use what a copy has selected, and that the copy stops no cluster
-//! that stores its backups there. Reads only names and manifests.
+//! Checks that a new Etcd would restore what a copy has selected, and that the copy doesn't stop the backups of a
+//! cluster that already uses the target. Reads only names and manifests.
 
 use etcd_storage::chain::SnapshotKind;
 
@@ -15,7 +15,7 @@ use crate::{
 
 const REMOVE: &str = "take the target's own backups out of use if no Etcd needs them";
 
-/// A store, and all that it has.
+/// The source or the target of a copy, with its complete listing.
 #[derive(Clone, Copy)]
 pub(super) struct Side<'a> {
     pub(super) store: &'a SnapshotStore,
@@ -28,7 +28,7 @@ pub(super) async fn check(source: Side<'_>, target: Side<'_>, selection: &Select
         .first()
         .and_then(|chain| Some((chain, chain.base?)))
     else {
-        // Unusable snapshots are the more exact cause, and the summary has them.
+        // If snapshots were selected but are unusable, the summary names them, which is more exact than this error.
         return if selection.unusable.is_empty() {
             Err(nothing_to_copy(source))
         } else {
@@ -39,7 +39,7 @@ pub(super) async fn check(source: Side<'_>, target: Side<'_>, selection: &Select
     let end = names.map(|name| name.last_revision).max().unwrap_or(0);
     check_readable(source, end)?;
     check_not_excluded(target, newest)?;
-    check_no_rival(source, target, base, end).await?;
+    check_no_competing_snapshot(source, target, base, end).await?;
     check_no_later_cluster(source, target, selection).await
 }
 
@@ -60,7 +60,8 @@ fn nothing_to_copy(source: Side<'_>) -> Error {
     )
 }
 
-/// Fails if revisions after `end` are in a snapshot with an unknown compression: nobody would miss them at the target.
+/// Fails if a snapshot with an unknown compression has revisions after `end`. It isn't copied, and nothing at the
+/// target would show that these revisions are missing.
 fn check_readable(source: Side<'_>, end: i64) -> Result<()> {
     for unknown in &source.listing.unknown {
         if unknown
@@ -97,8 +98,14 @@ fn check_not_excluded(target: Side<'_>, newest: &Chain<'_>) -> Result<()> {
     }
 }
 
-/// Fails if a restore might use a snapshot of the target that isn't of the history from `base` to revision `end`.
-async fn check_no_rival(source: Side<'_>, target: Side<'_>, base: &StoredSnapshot, end: i64) -> Result<()> {
+/// Fails if the target has a snapshot that a restore might prefer, and that isn't part of the selected timeline from
+/// `base` to revision `end`.
+async fn check_no_competing_snapshot(
+    source: Side<'_>,
+    target: Side<'_>,
+    base: &StoredSnapshot,
+    end: i64,
+) -> Result<()> {
     let originals = SnapshotIndex::new(source.listing);
     let rank = |name: &SnapshotName| (name.last_revision, name.created_on);
     for stored in target.listing.stored() {
@@ -109,13 +116,16 @@ async fn check_no_rival(source: Side<'_>, target: Side<'_>, base: &StoredSnapsho
         if stored.excluded || !competes {
             continue;
         }
-        let is_same_history = stored.name.last_revision <= end
+        let is_same_timeline = stored.name.last_revision <= end
             && match originals.get(stored) {
                 Some(original) => !original.excluded,
-                // A compaction at the target makes such a snapshot.
-                None => is_same_cluster(&origin(source, base).await?, &origin(target, stored).await?),
+                // A snapshot that only the target has may come from a compaction there.
+                None => is_same_cluster(
+                    &metadata_or_default(source, base).await?,
+                    &metadata_or_default(target, stored).await?,
+                ),
             };
-        if !is_same_history {
+        if !is_same_timeline {
             let cause = format!(
                 "would be restored in place of the selected backups, which end at revision {end}; {REMOVE}"
             );
@@ -125,14 +135,16 @@ async fn check_no_rival(source: Side<'_>, target: Side<'_>, base: &StoredSnapsho
     Ok(())
 }
 
-/// Fails if the target has backups of another Etcd that began after a selected cluster. New snapshots of the
-/// earlier cluster would make that Etcd leave the prefix to it, whatever their revisions are.
+/// Fails if the target has backups of another Etcd that began after a selected cluster.
+///
+/// Of two clusters with one prefix, the later one stops its backups when it sees new snapshots of the earlier one, and
+/// the copied snapshots would look like that. See docs/design/0015-one-prefix-one-cluster.md.
 async fn check_no_later_cluster(source: Side<'_>, target: Side<'_>, selection: &Selection<'_>) -> Result<()> {
     let originals = SnapshotIndex::new(source.listing);
     let mut selected = Vec::new();
     for chain in &selection.chains {
         if let Some(base) = chain.base {
-            selected.push(origin(source, base).await?);
+            selected.push(metadata_or_default(source, base).await?);
         }
     }
     let Some(since) = selected.iter().filter_map(|own| own.owner_since).min() else {
@@ -142,7 +154,7 @@ async fn check_no_later_cluster(source: Side<'_>, target: Side<'_>, selection: &
         if stored.excluded || stored.name.kind != SnapshotKind::Full || originals.get(stored).is_some() {
             continue;
         }
-        let other = origin(target, stored).await?;
+        let other = metadata_or_default(target, stored).await?;
         let is_related = |own: &SnapshotMetadata| {
             own.cluster_id == other.cluster_id || (own.etcd_uid.is_some() && own.etcd_uid == other.etcd_uid)
         };
@@ -154,8 +166,7 @@ async fn check_no_later_cluster(source: Side<'_>, target: Side<'_>, selection: &
     Ok(())
 }
 
-/// What the manifest of a snapshot says; nothing if it has none.
-async fn origin(side: Side<'_>, stored: &StoredSnapshot) -> Result<SnapshotMetadata> {
+async fn metadata_or_default(side: Side<'_>, stored: &StoredSnapshot) -> Result<SnapshotMetadata> {
     Ok(side.store.metadata(stored).await?.unwrap_or_default())
 }
 
