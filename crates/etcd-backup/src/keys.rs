@@ -1,5 +1,8 @@
-//! Asks backups about keys: their state at a point ([`at`]), the differences between two points, and the [`log`] of their
-//! changes. A point means what it means to a restore, because both run the same plan. See docs/design/0050-reading-keys.md.
+//! Reads keys from backups: their state at a point ([`at`]), the differences between two points, and the [`log`] of
+//! their changes.
+//!
+//! States and differences come from the restore plan, so they show what a restore to the same point would give. See
+//! docs/design/0050-reading-keys.md.
 
 pub(crate) mod folding;
 mod layout;
@@ -28,14 +31,14 @@ pub use self::{
 };
 use crate::restore::{Backups, Plan, Refusal, RemoteChain, RestorePoint, RunError};
 
-/// Bytes that were read, of a `total` that is 0 if it isn't known.
+/// How many bytes were read so far. `total` is 0 if it isn't known.
 #[derive(Debug, Clone, Copy)]
 pub struct Progress {
     pub done: u64,
     pub total: u64,
 }
 
-/// The keys that a question is about, and what the answer may use.
+/// The key range and the resource limits of a query, and its progress callback.
 #[derive(Clone)]
 pub struct Query {
     pub options: Options,
@@ -51,7 +54,7 @@ impl Query {
         }
     }
 
-    /// Has the storage engine answer from a chain, on a thread outside the runtime.
+    /// Runs `answer` on the chain, on a blocking thread, and reports the progress of the download.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         chain: RemoteChain,
@@ -95,12 +98,13 @@ impl fmt::Debug for Query {
     }
 }
 
-/// The selected keys as a restore by the rules of `backups` has them.
+/// The selected keys, as a restore with the rules of `backups` would give them.
 pub async fn at(backups: &mut Backups, query: &Query) -> Result<(Plan, Keys), Refusal> {
     backups.run(|plan, chain| query.state(chain, plan.target)).await
 }
 
-/// What the answer from a plan for `point` leaves out, or may be mistaken for.
+/// Notes for the user about a result at `point`: the snapshots that weren't used, and whether the result is of an
+/// abandoned timeline or ends where the backups do.
 pub fn caveats(backups: &Backups, point: &RestorePoint, plan: &Plan, revision: i64) -> Vec<String> {
     let time = plan.covered_until();
     let is_at_end = match point {
@@ -138,12 +142,14 @@ pub(crate) async fn between(
 
     let earlier = from.plan().await?;
     let read = to.run(|later, chain| {
-        let (points, is_on_the_way) = ([earlier.target, later.target], leads_to(&earlier, later));
+        let (from_target, to_target) = (earlier.target, later.target);
+        let is_on_the_way = leads_to(&earlier, later);
         async move {
             if is_on_the_way {
+                let points = [from_target, to_target];
                 query.differences(chain, points).await.map(Found::Both)
             } else {
-                query.state(chain, points[1]).await.map(Found::Later)
+                query.state(chain, to_target).await.map(Found::Later)
             }
         }
     });
@@ -158,12 +164,12 @@ pub(crate) async fn between(
 
 /// Whether the restore of `later` is known to pass through the state of `earlier`.
 fn leads_to(earlier: &Plan, later: &Plan) -> bool {
-    // A plan without a target ends with its own last snapshot.
+    // A plan without a target ends with its own last snapshot, where a longer chain has no target to stop at.
     let ends_within = earlier.target != RestoreTarget::Latest || earlier.deltas.len() == later.deltas.len();
     ends_within && precedes(earlier.target, later.target) && later.names().starts_with(&earlier.names())
 }
 
-/// Whether `one` is known not to lie after `other` in a chain.
+/// Whether `one` is known to be at or before `other`. A time and a revision can't be compared.
 pub(crate) fn precedes(one: RestoreTarget, other: RestoreTarget) -> bool {
     match (one, other) {
         (_, RestoreTarget::Latest) => true,

@@ -27,7 +27,7 @@ const UNITS: [(&str, u128); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// The length of time, exact to the nanosecond; fractions below are cut, as Go does.
+/// Parses a duration. Fractions of a nanosecond are truncated, as in Go.
 pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
     let malformed = || InvalidDuration::Malformed(text.to_owned());
     if text.starts_with('-') {
@@ -69,7 +69,7 @@ fn split_where(text: &str, border: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(border).unwrap_or(text.len()))
 }
 
-/// Digits of a fraction that can matter: an hour has fewer nanoseconds.
+/// How many digits of a fraction are used. Later ones are far below a nanosecond, even for hours.
 const FRACTION_DIGITS: usize = 18;
 
 /// `number` (digits with at most one point) times `scale`, or `None` when it is no number.

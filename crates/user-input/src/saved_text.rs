@@ -39,7 +39,7 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
     decode(&fs::read(path)?)
 }
 
-/// Removes what copying and pasting leaves around a value unseen.
+/// Removes the invisible characters that copying and pasting leaves around a value.
 pub fn trim(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || matches!(c, BYTE_ORDER_MARK | ZERO_WIDTH_SPACE))
 }

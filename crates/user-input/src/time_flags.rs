@@ -1,6 +1,6 @@
 //! Durations and times as people type them, for the flags of druidctl and etcd-steward.
 //!
-//! Manifests are stricter, because programs in Go read them too: see [`crate::go_duration`].
+//! Durations in Kubernetes manifests are stricter, because Go programs read them too: see [`crate::go_duration`].
 
 mod duration;
 mod point;

@@ -1,5 +1,7 @@
-//! Folds a mass deletion in a log into one line. Kubernetes deletes objects one by one while others are written, so it is
-//! neither one revision nor an unbroken run of them. Pure.
+//! Folds a mass deletion in a log into one line.
+//!
+//! Kubernetes deletes objects one by one while it writes others, so a mass deletion is neither one revision nor an
+//! unbroken run of them. It is recognized as a burst: deletions of related keys with only short pauses between them.
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
@@ -18,7 +20,7 @@ const MAX_PAUSE: SignedDuration = SignedDuration::from_secs(2);
 const MAX_PAUSE_REVISIONS: i64 = 100;
 /// Bounds the memory for entries that wait for the end of a burst.
 const MAX_QUEUED: usize = 50_000;
-/// Of a longer burst, any key with its prefix may be one of its own.
+/// How many keys a burst remembers. Beyond that, any key with the burst's prefix is assumed to be among its keys.
 const MAX_HASHES: usize = 100_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +57,7 @@ pub(crate) struct Burst {
     /// What all of the keys begin with.
     pub(crate) prefix: Vec<u8>,
     family: Vec<u8>,
-    /// Of its keys.
+    /// The hashes of the deleted keys.
     hashes: HashSet<u64>,
     /// How many of its entries are in the queue.
     queued: u64,
@@ -64,16 +66,17 @@ pub(crate) struct Burst {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Line {
     Change(LogEntry),
-    /// It takes the place of its first deletion.
+    /// A whole burst, at the position of its oldest deletion.
     MassDeletion(Burst),
 }
 
-/// Takes entries newest first, and holds each back until it is known which line it belongs to.
+/// Takes entries newest first, and buffers each one until it is known which line it belongs to.
 #[derive(Debug, Default)]
 pub(crate) struct Folding {
-    /// A deletion has the ID of its burst.
+    /// The buffered entries. A deletion comes with the ID of its burst.
     queue: VecDeque<(LogEntry, Option<u64>)>,
     bursts: HashMap<u64, Burst>,
+    /// For each [`family`], the ID of the burst that further deletions may still join.
     by_family: HashMap<Vec<u8>, u64>,
     /// The burst of the previous deletion.
     previous: u64,
@@ -82,8 +85,10 @@ pub(crate) struct Folding {
 }
 
 impl Folding {
-    /// Takes an entry that gets no line. A key that was created during a burst ends it: the key is one of those that come and
-    /// go, like a lock, and would join unrelated deletions for as long as it does.
+    /// Takes note of an entry without giving it a line.
+    ///
+    /// The creation of a key that a burst deletes ends that burst. Such a key comes and goes, like a lock, and its
+    /// deletions would otherwise link unrelated ones for as long as it does.
     pub(crate) fn pass(&mut self, entry: &LogEntry) {
         if !entry.is_creation {
             return;
@@ -109,6 +114,8 @@ impl Folding {
         self.queue.push_back((entry, id));
     }
 
+    /// Adds a deletion to the burst of its revision, or else to a recent one of its family, or else to a new one.
+    /// Returns the burst's ID.
     fn join_burst(&mut self, entry: &LogEntry) -> u64 {
         let (position, family) = (Position::of(entry), family(&entry.key));
         let first_of = |id: &u64| self.bursts.get(id).map(|burst| burst.first);
@@ -136,7 +143,7 @@ impl Folding {
         if burst.hashes.len() < MAX_HASHES {
             burst.hashes.insert(self.hasher.hash_one(&entry.key));
         }
-        // The creation of a key of another family would go unnoticed.
+        // `pass` wouldn't notice the creation of this key of another family, so the burst is closed to other revisions.
         if burst.family != family && self.by_family.get(&burst.family) == Some(&id) {
             self.by_family.remove(&burst.family);
         }
@@ -144,7 +151,8 @@ impl Folding {
         id
     }
 
-    /// The next line that is complete. No entry that is still to come is newer than `reached`; with `None`, none is.
+    /// Returns the next line that is complete. `reached` is the newest position that entries still to come can have, or
+    /// `None` at the end of the log.
     pub(crate) fn pop(&mut self, reached: Option<Position>) -> Option<Line> {
         loop {
             let Some(id) = self.queue.front()?.1 else {
@@ -183,7 +191,8 @@ mod tests {
 
     use super::*;
 
-    /// For each change, oldest first: revision, millisecond, and key, with a minus for a deletion and a plus for a creation.
+    /// Takes the changes oldest first, each as revision, millisecond and key. A minus before the key marks a deletion,
+    /// and a plus a creation.
     fn folded(changes: impl DoubleEndedIterator<Item = (i64, i64, String)>) -> Vec<String> {
         let (mut folding, mut lines) = (Folding::default(), Vec::new());
         for (revision, millisecond, key) in changes.rev() {

@@ -1,4 +1,4 @@
-//! Which keys belong together. Slashes separate the folders of a key, and Kubernetes has a layout of its own.
+//! Groups related keys. Slashes separate the folders of a key, and keys of Kubernetes are grouped by their resource.
 
 /// A kube-apiserver's default for `--etcd-prefix`.
 const KUBERNETES: &[u8] = b"/registry/";
@@ -11,7 +11,8 @@ pub(super) fn folder(key: &[u8]) -> &[u8] {
         .map_or(0, |slash| slash + 1)]
 }
 
-/// The folder of `key` that follows its first `shared` bytes, or in Kubernetes that of its resource. `None` if there is none.
+/// The prefix of `key` up to the first slash after its first `shared` bytes, or, for a key of Kubernetes, up to the end
+/// of its resource. `None` if there is no such slash.
 pub(super) fn group(key: &[u8], shared: usize) -> Option<&[u8]> {
     let next_folder =
         |start: usize| Some(&key[..=start + key.get(start..)?.iter().position(|byte| *byte == b'/')?]);
@@ -21,7 +22,8 @@ pub(super) fn group(key: &[u8], shared: usize) -> Option<&[u8]> {
     }
     let first = next_folder(KUBERNETES.len())?;
     let name = &first[KUBERNETES.len()..];
-    // Groups of resources have dots, and `services/` has both Services and Endpoints.
+    // The resource is one level deeper below an API group, whose name has dots, and below `services/`, which has both
+    // Services and Endpoints.
     if name.contains(&b'.') || name == b"services/" {
         next_folder(first.len())
     } else {
@@ -29,7 +31,8 @@ pub(super) fn group(key: &[u8], shared: usize) -> Option<&[u8]> {
     }
 }
 
-/// What keys have in common that one action is likely to delete: in Kubernetes a resource in a namespace.
+/// The prefix of the keys that one action is likely to delete together with `key`. In Kubernetes that is a resource in
+/// a namespace, and elsewhere the top folder.
 pub(super) fn family(key: &[u8]) -> &[u8] {
     let top = (!key.starts_with(KUBERNETES)).then(|| group(key, 0));
     top.flatten().unwrap_or_else(|| folder(key))

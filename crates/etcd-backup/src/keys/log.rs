@@ -1,5 +1,7 @@
-//! The changes in a store, newest first. A restore needs one unbroken chain; a log goes on beyond full snapshots, gaps and
-//! restores, and names each of them.
+//! Lists the changes that a store has, newest first.
+//!
+//! A restore needs one unbroken chain. A log continues past full snapshots, gaps and restores, and adds a [`Note`] for
+//! whatever it can't show.
 
 mod timeline;
 
@@ -28,7 +30,7 @@ use crate::{
 pub enum LogItem {
     Change(LogEntry),
     Note(Note),
-    /// A snapshot is about to be read. No later change is newer than its last revision and its time.
+    /// A snapshot is about to be read. No change that follows in the log is newer than this revision and time.
     Snapshot {
         revision: i64,
         time: Timestamp,
@@ -39,7 +41,7 @@ pub enum LogItem {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "type", rename_all = "camelCase")]
 pub enum Note {
-    /// Of the newest snapshot.
+    /// The revision and time of the newest snapshot. Later changes aren't in the store.
     End {
         revision: i64,
         time: Timestamp,
@@ -56,7 +58,7 @@ pub enum Note {
         cluster: String,
         time: Timestamp,
     },
-    /// The store has snapshots of a cluster that is no part of this history.
+    /// The store also has snapshots of an unrelated cluster, which aren't shown.
     OtherCluster {
         cluster: String,
         #[serde(rename = "etcdUID")]
@@ -98,8 +100,9 @@ impl fmt::Display for Note {
     }
 }
 
-/// Calls `each` with the changes of the selected keys within `span`. The `rules` say whose history it is. Blocks, so it needs
-/// one of the runtime's threads for that.
+/// Calls `each` with the changes of the selected keys within `span`. The `rules` select the Etcd.
+///
+/// This blocks, and must be called on a blocking thread of the runtime.
 pub fn log<E: From<Refusal>>(
     store: &Arc<SnapshotStore>,
     rules: Rules,
@@ -108,7 +111,7 @@ pub fn log<E: From<Refusal>>(
     each: &mut dyn FnMut(LogItem) -> Result<(), E>,
 ) -> Result<(), E> {
     let runtime = Handle::current();
-    let (snapshots, clusters) = runtime.block_on(survey(store, rules, span))?;
+    let (snapshots, clusters) = runtime.block_on(list_snapshots_and_clusters(store, rules, span))?;
     clusters.others().try_for_each(|note| each(LogItem::Note(note)))?;
     let mut reader = Reader {
         store,
@@ -142,7 +145,7 @@ pub fn log<E: From<Refusal>>(
     Ok(())
 }
 
-async fn survey(
+async fn list_snapshots_and_clusters(
     store: &Arc<SnapshotStore>,
     rules: Rules,
     span: Span,
@@ -155,7 +158,7 @@ async fn survey(
     let listing = store.list().await?;
     let mut backups = Backups::of_listing(store, listing.clone(), rules).await?;
     if listing.snapshots.is_empty() {
-        // The plan says what was passed over.
+        // The planner's refusal names the objects that were passed over, so it is the better error.
         backups.plan().await?;
         return Err(Refusal::NoChain {
             cause: ChainError::NotInBackups(chain::Error::Empty),
@@ -203,7 +206,7 @@ impl<E: From<Refusal>> Reader<'_, E> {
         self.read_deltas(&mut deltas)
     }
 
-    /// Downloads them side by side, and leaves `deltas` empty.
+    /// Downloads `deltas` concurrently, reads them in order, and leaves the vector empty.
     fn read_deltas(&mut self, deltas: &mut Vec<&Reading>) -> Result<(), E> {
         let (downloads, options) = (Downloads::start(self.store), &self.query.options);
         let objects: Vec<_> = deltas.iter().map(|delta| delta.object(&downloads)).collect();
@@ -251,7 +254,7 @@ impl<E: From<Refusal>> Reader<'_, E> {
         let missing_until = match log {
             Ok(log) => {
                 let first = *log.revisions.start();
-                self.span.pass_on(log, self.query, self.each)?;
+                self.span.emit(log, self.query, self.each)?;
                 to.min(first - 1)
             }
             Err(error) => {
@@ -267,7 +270,7 @@ impl<E: From<Refusal>> Reader<'_, E> {
 }
 
 impl Span {
-    fn pass_on<E: From<Refusal>>(
+    fn emit<E: From<Refusal>>(
         self,
         log: Log,
         query: &Query,

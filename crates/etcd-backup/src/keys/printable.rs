@@ -1,4 +1,4 @@
-//! Keys as text. They are any bytes, which a terminal must not obey, and which a person must be able to type back.
+//! Escapes keys for display, and parses them back. A key may have any bytes, including a terminal's control sequences.
 
 use std::fmt::{self, Write as _};
 

@@ -1,4 +1,5 @@
-//! Sums up what takes the space of a database, in memory that doesn't grow with the number of keys. Pure.
+//! Finds the keys and prefixes that take the most space in a database, in memory that doesn't grow with the number of
+//! keys.
 
 use std::io;
 
@@ -7,7 +8,7 @@ use serde::Serialize;
 
 use super::layout::{folder, group};
 
-/// What a record takes beside its key and value: its revision, its place in a page, and the numbers in it.
+/// The bytes that a record takes besides its key and value: its revision, its entry in a page, and its numeric fields.
 const RECORD_OVERHEAD: u64 = 48;
 
 /// A key, or the keys with a prefix.
@@ -61,8 +62,10 @@ pub(crate) struct Top {
     pub(crate) prefixes: Ranking,
     pub(crate) largest: Ranking,
     pub(crate) most_rewritten: Ranking,
-    /// The leaders, for [`Top::culprit`]: prefixes by live bytes and by history, and keys by history.
-    leaders: [Ranking; 3],
+    // The candidates for `culprit`, with at most one row each.
+    prefix_with_most_live: Ranking,
+    prefix_with_most_history: Ranking,
+    key_with_most_history: Ranking,
 }
 
 impl Top {
@@ -83,13 +86,11 @@ impl Top {
             prefixes: Ranking::new(max_prefixes, bytes),
             largest: Ranking::new(max_keys, live),
             most_rewritten: Ranking::new(max_keys, |usage| usage.puts.saturating_sub(1)),
-            leaders: [
-                Ranking::new(1, live),
-                Ranking::new(1, history),
-                Ranking::new(1, history),
-            ],
+            prefix_with_most_live: Ranking::new(1, live),
+            prefix_with_most_history: Ranking::new(1, history),
+            key_with_most_history: Ranking::new(1, history),
         };
-        // The groups that later keys may still belong to. Each is within the one before.
+        // `open` is a stack of the groups that later keys may still belong to, each nested in the one before.
         let (mut open, shared) = (Vec::<Row>::new(), folder(common_prefix).len());
         for entry in usages {
             let (key, usage) = entry?;
@@ -106,7 +107,11 @@ impl Top {
                     usage,
                 }),
             }
-            for ranking in [&mut top.largest, &mut top.most_rewritten, &mut top.leaders[2]] {
+            for ranking in [
+                &mut top.largest,
+                &mut top.most_rewritten,
+                &mut top.key_with_most_history,
+            ] {
                 ranking.offer(&key, false, usage);
             }
         }
@@ -119,12 +124,17 @@ impl Top {
     fn add_prefix(&mut self, row: &Row) {
         self.total += row.usage;
         self.prefix_count += 1;
-        for ranking in self.leaders[..2].iter_mut().chain([&mut self.prefixes]) {
+        for ranking in [
+            &mut self.prefix_with_most_live,
+            &mut self.prefix_with_most_history,
+            &mut self.prefixes,
+        ] {
             ranking.offer(&row.name, row.is_rest_of_folder, row.usage);
         }
     }
 
-    /// Divides a database that has all of these keys. The pages in use are shared out by the records in them.
+    /// Splits the size of a database into live data, history and free pages. The pages in use are divided in proportion
+    /// to the records, so `self` has to cover all keys of the database.
     pub(crate) fn parts(&self, pages: Pages) -> Parts {
         let Usage {
             keys,
@@ -144,9 +154,10 @@ impl Top {
         }
     }
 
-    /// The prefix that has most of that part, or a single key if it has half of the history. Also its share in percent.
+    /// The prefix that contributes most to `cause`, and its share in percent. If a single key has at least half of the
+    /// history, that key is returned instead.
     pub(crate) fn culprit(&self, cause: Cause) -> Option<(&Row, u64)> {
-        let leader = |ranking: &Ranking| {
+        let percent = |ranking: &Ranking| {
             let score = ranking.score;
             Some(share(
                 100,
@@ -155,12 +166,12 @@ impl Top {
             ))
         };
         let ranking = match cause {
-            Cause::LiveValues => &self.leaders[0],
-            Cause::History if leader(&self.leaders[2]) >= Some(50) => &self.leaders[2],
-            Cause::History => &self.leaders[1],
+            Cause::LiveValues => &self.prefix_with_most_live,
+            Cause::History if percent(&self.key_with_most_history) >= Some(50) => &self.key_with_most_history,
+            Cause::History => &self.prefix_with_most_history,
             Cause::FreePages => return None,
         };
-        ranking.rows.first().zip(leader(ranking))
+        ranking.rows.first().zip(percent(ranking))
     }
 }
 
@@ -198,7 +209,7 @@ fn bytes(usage: &Usage) -> u64 {
     usage.live_bytes + usage.history_bytes
 }
 
-/// `amount × part / whole`, rounded; 0 of nothing.
+/// `amount × part / whole`, rounded. 0 if `whole` is 0.
 pub(crate) fn share(amount: u64, part: u64, whole: u64) -> u64 {
     let [amount, part, whole] = [amount, part, whole].map(u128::from);
     let rounded = (amount * part + whole / 2).checked_div(whole);

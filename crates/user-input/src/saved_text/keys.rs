@@ -1,4 +1,6 @@
-//! What counts of a file with keys for backups. Signatures and fingerprints of keys are stored, so this must not change.
+//! Normalizes the files with signing and encryption keys, so that a key is the same however an editor has saved it.
+//!
+//! Stored signatures and fingerprints depend on the result, so the normalization must not change.
 
 use std::fmt;
 
@@ -6,7 +8,7 @@ use super::{decode, trim};
 
 /// The content of the file with a signing key.
 pub struct SigningKey {
-    /// The bytes of the file, as releases up to 0.2.0 take them.
+    /// The bytes of the file without one final line feed. Releases up to 0.2.0 use these as the key.
     pub verbatim: Vec<u8>,
     /// The text of the file, which is the same however an editor has saved it. `None` for a binary key.
     pub text: Option<String>,
@@ -32,7 +34,7 @@ impl SigningKey {
         (key.verbatim.len() >= Self::MIN_SIZE).then_some(key)
     }
 
-    /// Two files have the same key if they have the same secret.
+    /// The bytes that identify the key: its normalized text, or the verbatim bytes of a binary key.
     pub fn secret(&self) -> &[u8] {
         self.text.as_ref().map_or(&self.verbatim, String::as_bytes)
     }
@@ -49,7 +51,7 @@ pub fn verbatim(file: &[u8]) -> &[u8] {
     file.strip_suffix(b"\n").unwrap_or(file)
 }
 
-/// The lines of a file of `age-keygen` that have to be secret keys, with their numbers.
+/// The lines of an `age-keygen` file that should be secret keys, with their line numbers, counted from 1.
 pub fn age_identities(text: &str) -> impl Iterator<Item = (usize, &str)> {
     // `age-keygen` prints "Public key:" to standard error, which people save along with the key.
     let is_remark = |line: &str| line.is_empty() || line.starts_with('#') || line.starts_with("Public key:");

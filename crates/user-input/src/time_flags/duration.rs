@@ -18,7 +18,7 @@ pub enum InvalidDuration {
     TooLong,
 }
 
-/// Reads bare seconds, or a duration of Go that weeks and days may precede: `90`, `5m`, `1d12h`.
+/// Parses a number of seconds, or a Go duration that may begin with weeks and days: `90`, `5m`, `1d12h`.
 pub fn duration(text: &str) -> Result<Duration, InvalidDuration> {
     let of_go = |text: &str| {
         go_duration::parse(text).map_err(|error| match error {
@@ -41,7 +41,7 @@ pub fn duration(text: &str) -> Result<Duration, InvalidDuration> {
     Ok(total + of_go(rest)?)
 }
 
-/// Reads a [`duration`] for a field that counts whole seconds, from `MIN` on.
+/// Parses a [`duration`] that has to be a whole number of seconds, and at least `MIN`.
 pub fn seconds<T: TryFrom<u64>, const MIN: u64>(text: &str) -> Result<T, InvalidDuration> {
     let duration = duration(text)?;
     if duration.subsec_nanos() != 0 || duration.as_secs() < MIN {

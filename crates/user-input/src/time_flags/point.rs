@@ -1,4 +1,4 @@
-//! A point in the history of an etcd: a time, a revision or a snapshot.
+//! Parses the point to which a restore or a query goes back: a time, a revision or a snapshot.
 
 use std::fmt;
 
@@ -9,10 +9,11 @@ use super::time::{InvalidTime, time};
 const REVISION_MARK: &str = "rev:";
 /// What the names of full and delta snapshots begin with.
 const SNAPSHOT_KINDS: [&str; 2] = ["Full-", "Incr-"];
-/// A number may be meant as Unix seconds if that time is so close to now. A restore raises revisions to the same magnitude.
+/// A bare number is ambiguous if, read as Unix seconds, it is within this distance of now. Restores raise revisions by
+/// a billion or more, so revisions reach the same magnitude.
 const PLAUSIBLE_AGE: SignedDuration = SignedDuration::from_hours(2 * 365 * 24);
 
-/// Displays in a form that [`point`] reads back, at any later time.
+/// A time, a revision or a snapshot. It displays in an absolute form, which [`point`] parses to the same value later.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Point {
     Time(Timestamp),

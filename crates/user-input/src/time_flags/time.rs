@@ -1,4 +1,4 @@
-//! Points in time. A guessed time zone would restore another state, so each form has to tell its own.
+//! Parses points in time. A time without a zone is refused, because a wrong guess would restore another state.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ const DATE_FORMATS: [&str; 6] = [
     "%a, %e %b %Y %T",
 ];
 
-/// The zones that RFC 2822 defines, and UTC. Its readers take any other name for UTC.
+/// The zones that RFC 2822 defines, and UTC. Its parsers treat any other name as UTC, which would shift the time.
 const RFC_2822_ZONES: [&str; 12] = [
     "Z", "UT", "UTC", "GMT", "EST", "EDT", "CST", "CDT", "MST", "MDT", "PST", "PDT",
 ];
@@ -57,14 +57,15 @@ fn parse(text: &str, now: &Zoned) -> Result<Timestamp, InvalidTime> {
         .map_or_else(|| with_zone_as_word(text, now.time_zone()), Ok)
 }
 
-/// Without the `@` of `date`, numbers of another length or in the future are more likely dates like 2026050108.
+/// Parses Unix seconds. Without a leading `@`, the number must have ten digits and lie in the past. Any other is more
+/// likely a date, like 2026050108.
 fn unix_seconds(text: &str, now: Timestamp) -> Option<Timestamp> {
     let marked = text.strip_prefix('@');
     let time = Timestamp::from_second(marked.unwrap_or(text).parse().ok()?).ok()?;
     (marked.is_some() || (text.len() == 10 && time <= now)).then_some(time)
 }
 
-/// Counts in UTC, where each day has 24 hours.
+/// Parses a time like `10m ago`. Counts in UTC, where each day has 24 hours.
 fn ago(text: &str, now: &Zoned) -> Option<Timestamp> {
     let span = text.parse::<Span>().ok().filter(|span| span.is_negative())?;
     Some(
@@ -120,8 +121,8 @@ fn civil_time(text: &str) -> Option<DateTime> {
     })
 }
 
-/// A name like CEST means this machine's zone if that has it, as in `"$(date)"`. Otherwise, all zones that have the
-/// name must agree.
+/// Resolves an abbreviation like CEST. This machine's zone wins if it uses that abbreviation, as in the output of
+/// `date`. Otherwise, all zones that use it must agree on the time.
 fn in_named_zone(civil: DateTime, name: &str, local: &TimeZone) -> Result<Timestamp, InvalidTime> {
     let readings = |zone: &TimeZone| -> BTreeSet<Timestamp> {
         // When summer time ends, an hour occurs twice, under two names.

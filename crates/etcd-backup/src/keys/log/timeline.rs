@@ -1,7 +1,20 @@
-//! Decides which snapshot a log reads for which revisions. Pure.
+//! Decides which snapshot a log reads for which revisions. Does no I/O.
 //!
-//! Deltas are preferred, because only they have times. For revisions that no delta has, the next full snapshot may still have
-//! the history.
+//! Deltas are preferred, because only they record times. For revisions that no delta has, the next full snapshot may
+//! still have the history.
+//!
+//! # Invariants
+//!
+//! - Each revision of a cluster is read from at most one snapshot, even if deltas overlap. Otherwise changes would
+//!   appear twice.
+//! - Revisions between two snapshots that neither has are reported in a note. Otherwise a gap would look like a time
+//!   without changes.
+//!
+//! # Example
+//!
+//! The store has a full snapshot at revision 8, a delta for 9 to 14, a full snapshot at 20, and a delta for 21 to 26.
+//! The log reads 21 to 26 from the newer delta, 15 to 20 from the history in the full snapshot at 20, 9 to 14 from the
+//! older delta, and 2 to 8 from the full snapshot at 8.
 
 use std::{cmp::Reverse, mem};
 
@@ -54,8 +67,10 @@ impl Span {
         RevisionRange::new(from.max(FIRST_CHANGE), to)
     }
 
-    /// The snapshots in the order of a timeline. The first delta that was stored after the span has the rest of it, or after an
-    /// outage, a few deltas do.
+    /// Sorts the snapshots for [`Timeline::add`], and drops those that were taken too long after the span.
+    ///
+    /// The first delta after the span has its last changes. After an outage they may be spread over several deltas, so
+    /// those within [`CATCH_UP`] of it stay too.
     pub(super) fn newest_first(self, mut snapshots: Vec<StoredSnapshot>) -> Vec<StoredSnapshot> {
         snapshots.retain(|stored| !stored.excluded);
         let later = snapshots
@@ -64,7 +79,8 @@ impl Span {
         if let Some(end) = later.map(|delta| delta.name.created_on).min() {
             snapshots.retain(|stored| stored.name.created_on.duration_since(end) <= CATCH_UP);
         }
-        // Of full snapshots with one revision the oldest comes last, and counts: the others may be compacted.
+        // Of several full snapshots at one revision, the oldest comes last and is the one that is read. The newer ones
+        // may be compacted, and lack the history.
         snapshots.sort_by_key(|StoredSnapshot { name, .. }| {
             (Reverse(name.last_revision), name.kind, Reverse(name.created_on))
         });
@@ -89,7 +105,7 @@ impl Span {
     }
 }
 
-/// A time after all changes in a snapshot. Its name has whole seconds.
+/// A time after all changes in a snapshot: a second after the time in its name, which is rounded down.
 pub(super) fn latest_time(stored: &StoredSnapshot) -> Timestamp {
     let named = stored.name.created_on;
     named.checked_add(SignedDuration::from_secs(1)).unwrap_or(named)
@@ -108,8 +124,9 @@ pub(super) fn missing(revisions: RevisionRange, are_oldest: bool) -> Note {
 
 /// The clusters in a store. Each restore of an Etcd has made a new one.
 pub(super) struct Clusters {
-    /// The current one, and then those that it has replaced. Empty if no manifest names a cluster.
-    history: Vec<Origin>,
+    /// The Etcd's current cluster, and then its earlier ones, newest first. A cluster's index is called its `age`.
+    /// Empty if no manifest names a cluster.
+    own: Vec<Origin>,
     others: Vec<Origin>,
 }
 
@@ -122,15 +139,15 @@ impl Clusters {
             .or_else(|| Origin::latest(&origins))
             .cloned()
             .unwrap_or_default();
-        let (mut history, others): (Vec<_>, Vec<_>) = origins.into_iter().partition(|origin| {
+        let (mut own, others): (Vec<_>, Vec<_>) = origins.into_iter().partition(|origin| {
             *origin == current || current.replaces(origin) || current.is_of_same_etcd(origin)
         });
-        history.sort_by_key(|origin| (*origin != current, Reverse(origin.since)));
-        Self { history, others }
+        own.sort_by_key(|origin| (*origin != current, Reverse(origin.since)));
+        Self { own, others }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.history.len().max(1)
+        self.own.len().max(1)
     }
 
     pub(super) fn others(&self) -> impl Iterator<Item = Note> {
@@ -140,27 +157,28 @@ impl Clusters {
         })
     }
 
-    /// The note before the changes of a cluster. `age` is its index in the history.
+    /// The note that precedes the changes of an abandoned cluster. `None` for the current one.
     pub(super) fn abandoned(&self, age: usize) -> Option<Note> {
         Some(Note::Abandoned {
-            time: self.history[age.checked_sub(1)?].since,
-            cluster: self.history[age].cluster.clone(),
+            time: self.own[age.checked_sub(1)?].since,
+            cluster: self.own[age].cluster.clone(),
         })
     }
 
-    /// Judged by the name alone, which spares most manifests.
+    /// Whether a snapshot may belong to the cluster of this `age`, judged by its name. That saves reading most
+    /// manifests.
     pub(super) fn may_have(&self, age: usize, stored: &StoredSnapshot) -> bool {
-        age + 1 == self.len()
-            || self.history[age].since.duration_since(stored.name.created_on) <= MAX_CLOCK_SKEW
+        age + 1 == self.len() || self.own[age].since.duration_since(stored.name.created_on) <= MAX_CLOCK_SKEW
     }
 
-    /// A snapshot that names no cluster, like those of etcd-druid, counts for the cluster of its time.
+    /// Whether a snapshot belongs to the cluster of this `age`. One that names no cluster, like those of etcd-druid, is
+    /// attributed to the cluster that was current when it was taken.
     fn has(&self, age: usize, stored: &StoredSnapshot, named: Option<&str>) -> bool {
-        if let Some((named, origin)) = named.zip(self.history.get(age)) {
+        if let Some((named, origin)) = named.zip(self.own.get(age)) {
             return named == origin.cluster;
         }
         let of_its_time = self
-            .history
+            .own
             .iter()
             .position(|origin| origin.since < latest_time(stored));
         of_its_time.unwrap_or_else(|| self.len() - 1) == age
@@ -192,7 +210,7 @@ pub(super) struct Timeline<'a> {
     span: Span,
     /// The highest revision that no step has dealt with. `None` before the first snapshot.
     next: Option<i64>,
-    /// The first full snapshot from that revision on.
+    /// The oldest full snapshot so far. Its history may have the revisions up to `next`.
     full: Option<PlannedSnapshot>,
     is_complete: bool,
     steps: Vec<Step>,
@@ -268,7 +286,7 @@ impl<'a> Timeline<'a> {
         self.steps
     }
 
-    /// Deals with revisions that no delta has.
+    /// Adds a step for revisions that no delta has: reading them from the next full snapshot, or else a note.
     fn fill(&mut self, from: i64, to: i64, is_oldest: bool) {
         let step = |revisions| match self.full.clone() {
             Some(snapshot) => Step::Read(Box::new(Reading {
