@@ -1,5 +1,30 @@
-//! Draws the input of the decision from the [`Facts`], without side effects. Where it needs an answer that they lack, it asks
-//! for that instead, so a healthy member neither reads the store nor waits for anything slow.
+//! Reduces the [`Facts`] to a [`DecisionInput`], and passes that to [`decide`]. Where a rule needs an answer that the
+//! facts lack, it returns the [`Question`] instead. The steward adds the answer, and classification begins again.
+//!
+//! The check of this member's data directory chooses the path:
+//!
+//! | module | question that it answers |
+//! |---|---|
+//! | `without_data` | The data is missing, damaged or outdated. Does a cluster run, and who else has data? |
+//! | `with_data` | The data is intact. Is it safe to start on? This module uses the next four. |
+//! | `data_origin` | Does the data belong to this Etcd's cluster? |
+//! | `log_position` | Was the volume rolled back, so that the log lacks acknowledged entries? |
+//! | `inherited_data` | This Etcd has never run on the data. Do the backups or other volumes have newer data? |
+//! | `founders` | The data is only the initial member list. May the cluster still form from it? |
+//! | `clusters` | Which of the clusters that answer is this Etcd's? Both paths ask this. |
+//!
+//! # Invariants
+//!
+//! - A question is asked only while its answer is missing, so the steward's loop ends.
+//! - A healthy member doesn't ask the store, and needs no answer from another member. Otherwise an outage of the store,
+//!   or one slow member, would keep a whole cluster from restarting.
+//!
+//! # Example
+//!
+//! `main-0` restarts after a power failure, with intact data of cluster `a`, which all three members have recorded.
+//! [`next_step`] asks for `Members` and `Running`: the records confirm `a`, and no other member answers yet. Then it
+//! asks for `Leases`: the member had stored Raft index 900, and its log ends at 905. Nothing contradicts the data, so
+//! it is `Valid`, and the decision is `StartOnData`.
 
 mod clusters;
 mod data_origin;
@@ -18,41 +43,45 @@ use super::{
         Decision, decide,
         input::{DataState, DecisionInput, Intent, MemberPosition},
     },
-    facts::{Asking, ClusterView, Data, Facts, Question, Records},
+    facts::{ClusterView, Data, Facts, NeedsInput, Question, Records},
 };
 use crate::facts::VolumeContents;
 
+/// The result of [`next_step`].
 #[derive(Debug)]
 pub enum Step {
     Ask(Question),
     Decided(Verdict),
 }
 
+/// A decision, with what the steward needs to carry it out and to explain it.
 #[derive(Debug)]
 pub struct Verdict {
     pub decision: Decision,
     pub input: DecisionInput,
     /// The running cluster that the decision is about.
     pub cluster: Option<ClusterView>,
-    /// Whether the member leaves the first election to members with newer data.
+    /// Whether the member waits so that members with newer data elect the first leader. The steward limits this wait:
+    /// see [`crate::facts::OwnMember::has_yielded`].
     pub yields_election: bool,
     /// Details for users, about everything that isn't as it should be.
     pub notes: Vec<String>,
 }
 
-/// Decides how the member gets its data, or says what has to be known for that.
+/// Decides how the member gets its data, or returns the question that has to be answered first.
 pub fn next_step(facts: &Facts) -> Step {
     verdict(facts).map_or_else(Step::Ask, Step::Decided)
 }
 
-fn verdict(facts: &Facts) -> Asking<Verdict> {
+fn verdict(facts: &Facts) -> NeedsInput<Verdict> {
     let mut notes = Vec::new();
     let Classified {
         input,
         cluster,
         yields_election,
     } = classify(facts, &mut notes)?;
-    // Only a rejoin depends on a quorum of the other voters, and asking them takes time.
+    // Only a rejoin depends on a quorum of the other voters, and asking them takes time. So a first decision assumes
+    // that they have one, and they are asked only if that decision is a rejoin.
     let missing_quorum = match (decide(&input), cluster) {
         (Decision::Rejoin, Some(cluster)) => facts.voters(cluster)?.missing_quorum.clone(),
         _ => None,
@@ -71,24 +100,27 @@ fn verdict(facts: &Facts) -> Asking<Verdict> {
     })
 }
 
-/// What other members get to know about this volume. `None` while that depends on an open question.
+/// What this member reports about its volume to the other members. `None` until the questions are answered that
+/// inherited data depends on.
 pub fn own_contents(facts: &Facts) -> Option<VolumeContents> {
     Some(match &facts.volume.data {
         Data::Missing => VolumeContents::Empty,
         Data::Damaged { .. } => VolumeContents::Damaged,
         Data::Locked | Data::OfOtherMember | Data::Unreadable => VolumeContents::Unknown,
+        // Such data has no writes, so it must not count as a copy of a cluster's data.
         Data::Intact(data_dir) if data_dir.has_only_founders => VolumeContents::Starting,
         data @ Data::Intact(_) => match inherited_data::compare(facts, &mut Vec::new()).ok()? {
             Some(InheritedData::Outdated) => VolumeContents::Outdated,
-            // Other members would rely on intact data to catch up.
-            Some(InheritedData::Uncompared) => VolumeContents::Unknown,
-            Some(InheritedData::Usable | InheritedData::Abandoned) | None => data
+            // The data may be outdated. If it were reported as intact, other members would count on it as usable.
+            Some(InheritedData::StoreUnreadable) => VolumeContents::Unknown,
+            Some(InheritedData::Usable | InheritedData::PossiblyReplaced) | None => data
                 .cluster()
                 .map_or(VolumeContents::Unknown, VolumeContents::Intact),
         },
     })
 }
 
+/// The input of the decision, with the parts of the [`Verdict`] that the classification determines.
 struct Classified<'a> {
     input: DecisionInput,
     cluster: Option<&'a ClusterView>,
@@ -96,6 +128,7 @@ struct Classified<'a> {
 }
 
 impl<'a> Classified<'a> {
+    /// Takes `listed_as` from `cluster`, if there is one.
     fn new(input: DecisionInput, cluster: Option<&'a ClusterView>) -> Self {
         let listed_as = cluster.map_or(input.listed_as, |cluster| cluster.listed_as);
         Self {
@@ -106,33 +139,37 @@ impl<'a> Classified<'a> {
     }
 }
 
-fn classify<'a>(facts: &'a Facts, notes: &mut Vec<String>) -> Asking<Classified<'a>> {
-    let alone = |data| Ok(Classified::new(own_input(facts, data), None));
+/// Chooses the path by the state of the data directory. Explanations for users are added to `notes`.
+fn classify<'a>(facts: &'a Facts, notes: &mut Vec<String>) -> NeedsInput<Classified<'a>> {
+    let without_questions = |data| Ok(Classified::new(own_input(facts, data), None));
     match &facts.volume.data {
-        Data::OfOtherMember => alone(DataState::OtherMember),
-        Data::Locked => alone(DataState::Locked),
-        Data::Unreadable => alone(DataState::Unknown),
+        Data::OfOtherMember => without_questions(DataState::OtherMember),
+        Data::Locked => without_questions(DataState::Locked),
+        Data::Unreadable => without_questions(DataState::Unknown),
         Data::Missing => without_data::classify(facts, DataState::Missing, notes),
         Data::Damaged { .. } => without_data::classify(facts, DataState::Damaged, notes),
         data @ Data::Intact(data_dir) => match (data.cluster(), inherited_data::compare(facts, notes)?) {
-            // Without a log there is nothing to compare.
-            (None, _) => alone(DataState::Valid),
+            // The cluster ID comes from the WAL. Without one, there is nothing to compare.
+            (None, _) => without_questions(DataState::Valid),
             (_, Some(InheritedData::Outdated)) => without_data::classify(facts, DataState::Outdated, notes),
             (Some(cluster), inherited) => with_data::classify(facts, data_dir, &cluster, inherited, notes),
         },
     }
 }
 
-/// The inputs that describe this member. Those about other members and the store say that nothing is known.
+/// The inputs that describe this member. The inputs about other members and the store are left unknown.
 fn own_input(facts: &Facts, data: DataState) -> DecisionInput {
     let (member, unread) = (&facts.member, Records::default());
     let records = facts.members.as_ref().map_or(&unread, |members| &members.records);
     let joins_existing = member.intent.joins_existing
         || !facts.foreign_voters().is_empty()
         || (data == DataState::Outdated && lists_foreign_voter(facts));
-    // A move ends with the removal of one side's members, which the rest of that side would let join again.
+    // When another Etcd has joined this cluster to take its place, the members of this Etcd are removed one by one.
+    // Those that remain would let a removed one join again, so it counts as leaving. On the joining side, whose
+    // spec names the cluster, a removed member does join again.
     let is_dismissed = data == DataState::MemberRemoved && joins_existing && !member.intent.joins_existing;
-    // Backups that were reported may still exist: a Local store is empty on another node.
+    // If a member has ever reported backups, an empty store doesn't prove that they are gone: a Local store is empty on
+    // every other node.
     let may_have_backups = || member.has_store && records.describe_uncovered().is_some();
     DecisionInput {
         data,
@@ -155,7 +192,8 @@ fn own_input(facts: &Facts, data: DataState) -> DecisionInput {
     }
 }
 
-/// An Etcd that was created again has no records, but its data says who else has voted.
+/// Whether the member list in the data has a foreign voter. An Etcd that was created again has no record of foreign
+/// voters, but they may still run the cluster.
 fn lists_foreign_voter(facts: &Facts) -> bool {
     let member = &facts.member;
     let listed = facts

@@ -1,17 +1,31 @@
-//! Decides how a member gets its data. Every start of etcd goes through this one function, which has no side
-//! effects.
+//! Maps a [`DecisionInput`] to a [`Decision`]. Every start of etcd goes through [`decide`], which has no side effects.
 //!
-//! The rules behind the table:
+//! The rules apply in this order of precedence:
 //!
-//! - *Unknown* is never *absent*: the member waits until it knows.
-//! - A new cluster is formed only if this Etcd has never formed one, and every volume is known to be empty.
-//! - Data is only given up for data that is better, or when nothing else is left.
-//! - One member restores the backups, and the others join it.
-//! - Data of another cluster is never started: two clusters behind one Service would both accept writes.
-//! - When all members report that they have no data left, nothing more can be lost, and the backups are
-//!   restored. A database that is newer than they are counts as data, even beside a damaged log.
-//! - A restore source takes the place of backups that a new Etcd doesn't have yet.
-//! - Only a recovery that a person has consented to makes a new cluster while members have data.
+//! 1. A volume that is locked, unreadable or another member's is left alone.
+//! 2. A recovery overrides all else: the member stays stopped, or makes the new cluster.
+//! 3. The state of the data decides. Valid data is started. Without it, a member joins the running cluster. If none
+//!    runs, the decision depends on the reports of the other members, the records and the backups.
+//! 4. The spec (`restoreFrom`, `bootstrapWithExistingCluster`, `startEmptyIfDataLost`) adjusts only that last case.
+//!
+//! # Invariants
+//!
+//! These add to the [invariants of the crate](crate#invariants), and hold outside of a recovery.
+//!
+//! - A running cluster is always preferred to a new one. Restoring or forming beside it would be split brain.
+//! - An empty cluster is formed only if this Etcd has never formed one, and no volume and no backup has data. The
+//!   exception is `startEmptyIfDataLost`, for a single member.
+//! - Backups are restored only if all members report that they have no usable data, so that nothing more can be lost.
+//!   An intact database that is newer than the backups counts as data, even beside a damaged WAL.
+//! - The reason for a wait says that the member has no data only if that is true. The custodian and `druidctl` conclude
+//!   from the reason what is on the volume.
+//!
+//! # Example
+//!
+//! `main-1` of three members has damaged data, and the store has backups. If the other two serve, they list it as
+//! `Started`, and it rejoins. If they have no quorum and `main-2` has intact data, it waits with `PeersUnreachable`.
+//! If both report empty volumes, it waits with `FirstMemberRestoring` while `main-0` restores. The restored cluster
+//! then has `main-1` as `NotListed`, and it joins.
 
 pub mod input;
 mod message;
@@ -36,22 +50,23 @@ pub enum Decision {
     StartAsLearner,
     /// Have the cluster add this member as a learner, and start without data.
     Join,
-    /// Have the cluster remove this member, then join.
+    /// Have the cluster remove this member, then join under a new member ID.
     Rejoin,
-    /// Observe again later.
+    /// Don't start yet, and decide again later. The cause may pass by itself.
     Wait(WaitReason),
     /// Don't start: a person has to act.
     Refuse(RefusalReason),
 }
 
 impl Decision {
-    /// For the decision that is made again when the data is restored: whether `before` still holds. `None` if that isn't
-    /// clear yet.
+    /// Whether this decision, made after a restore has finished, confirms the decision `before` that began it, or
+    /// `None` if that isn't clear yet. A restore can take hours, in which other members may get their data back.
     pub fn confirms(self, before: Self) -> Option<bool> {
         match (before, self) {
             // The backups have just been read, so it doesn't matter if the store can't be read now.
             (Self::Restore, Self::Wait(WaitReason::StoreUnreachable)) => Some(true),
             (Self::Restore, Self::Wait(WaitReason::Recovering)) => Some(false),
+            // A member or the API server that doesn't answer for a moment is no reason to discard the restored data.
             (Self::Restore, Self::Wait(_)) | (_, Self::Wait(WaitReason::RecoveryUnknown)) => None,
             _ => Some(self == before),
         }
@@ -73,7 +88,7 @@ pub enum WaitReason {
     PeersUnreachable,
     /// Not all of the other members say whether they have data.
     MembersUnknown,
-    /// The data is intact, but another member may have data of another cluster.
+    /// The data is intact, but another member or the store may have newer data, or data of another cluster.
     DataUnconfirmed,
     /// The data belongs to another cluster, and a quorum of this Etcd's cluster is needed to join it.
     DataOfOtherCluster,
@@ -83,7 +98,7 @@ pub enum WaitReason {
     NoClusterToJoin,
     /// The members that aren't this Etcd's don't answer.
     ExistingClusterNotFound,
-    /// Scaling in, or the end of a move, removes the member.
+    /// The member leaves the cluster: the Etcd is scaled in, or the members of another Etcd take its place.
     ScaledIn,
     /// A recovery has stopped the member.
     Recovering,
@@ -112,14 +127,16 @@ pub enum RefusalReason {
     NewerDatabase,
 }
 
-/// Decides. Each `match` lists its combinations, so that a new value of an input doesn't compile before it
-/// has its place.
+/// Decides how the member gets its data.
+///
+/// The matches in this module list their combinations rather than use wildcards where they can, so that a new value of
+/// an input doesn't compile until it has a decision.
 pub fn decide(input: &DecisionInput) -> Decision {
     match (input.recovery, input.data) {
-        // A volume that can't be used is left alone.
+        // Even a recovery doesn't write to a volume that is locked, unreadable or another member's.
         (RecoveryRole::None, _) | (_, DataState::OtherMember | DataState::Locked | DataState::Unknown) => {
-            match with_intent(input) {
-                Decision::Rejoin if input.others_lack_quorum => until_removable(input.data),
+            match with_spec(input) {
+                Decision::Rejoin if input.others_lack_quorum => while_rejoin_lacks_quorum(input.data),
                 decision => decision,
             }
         }
@@ -129,8 +146,9 @@ pub fn decide(input: &DecisionInput) -> Decision {
     }
 }
 
-/// A rejoin removes the member, which takes a quorum of the others. Meanwhile, its reason must not deny data that it has.
-fn until_removable(data: DataState) -> Decision {
+/// Replaces a rejoin while the other voters have no quorum to remove this member. The reason depends on the data,
+/// because `PeersUnreachable` tells the custodian that the member has none.
+fn while_rejoin_lacks_quorum(data: DataState) -> Decision {
     match data {
         DataState::Missing | DataState::Damaged | DataState::Outdated => {
             Decision::Wait(WaitReason::PeersUnreachable)
@@ -140,7 +158,8 @@ fn until_removable(data: DataState) -> Decision {
     }
 }
 
-/// Whether a restore reads the backups of `spec.restoreFrom`: only while the Etcd has nothing of its own.
+/// Whether a restore reads the backups of `spec.restoreFrom`. That is so only for a new Etcd that has no data and no
+/// backups of its own: later, the source would roll the cluster back to its initial state.
 pub fn restores_source(input: &DecisionInput) -> bool {
     input.intent.source.is_some_and(|source| {
         let has_own_backups = !matches!(input.backups, StoredBackups::Absent | StoredBackups::NoStore);
@@ -151,9 +170,10 @@ pub fn restores_source(input: &DecisionInput) -> bool {
     })
 }
 
-/// The spec matters only to a member that has no usable data, and no cluster to join.
-fn with_intent(input: &DecisionInput) -> Decision {
-    let decision = without_recovery(input);
+/// Decides by the state of the data, and then applies the [`input::Intent`] of the spec. The spec matters only to a
+/// member that has no usable data, and no running cluster to join.
+fn with_spec(input: &DecisionInput) -> Decision {
+    let decision = by_data_state(input);
     let lacks_data = matches!(
         input.data,
         DataState::Missing | DataState::Damaged | DataState::Outdated
@@ -162,11 +182,12 @@ fn with_intent(input: &DecisionInput) -> Decision {
         return decision;
     }
     match decision {
-        // Some of the Etcd's own members may have data, and they are missing too.
+        // Members of this Etcd may still have data, so the member keeps waiting for them.
         Decision::Wait(WaitReason::PeersUnreachable) => decision,
-        // A cluster that can't be reached may still accept writes.
+        // Foreign voters that can't be reached may still accept writes, so a new cluster could be split brain.
         _ if input.intent.joins_existing => Decision::Wait(WaitReason::ExistingClusterNotFound),
-        _ if restores_source(input) => without_recovery(&DecisionInput {
+        // The source takes the place of the backups that a new Etcd doesn't have yet.
+        _ if restores_source(input) => by_data_state(&DecisionInput {
             backups: StoredBackups::Present,
             ..*input
         }),
@@ -179,7 +200,8 @@ fn with_intent(input: &DecisionInput) -> Decision {
     }
 }
 
-fn without_recovery(input: &DecisionInput) -> Decision {
+/// The decision without regard to a recovery or the spec.
+fn by_data_state(input: &DecisionInput) -> Decision {
     use MemberPosition::{First, Later, Leaving, Only};
     match (input.data, input.position) {
         (DataState::OtherMember, _) => Decision::Refuse(RefusalReason::WrongVolume),
@@ -187,10 +209,11 @@ fn without_recovery(input: &DecisionInput) -> Decision {
         (DataState::Unknown, _) => Decision::Wait(WaitReason::DataDirUnreadable),
         (DataState::Valid, _) => Decision::StartOnData,
         (DataState::Unconfirmed, _) => Decision::Wait(WaitReason::DataUnconfirmed),
+        // Starting could lose an entry that only this member and a lost one had acknowledged.
         (DataState::Stale, _) => Decision::Refuse(RefusalReason::DataStale),
-        // It may be the only copy left.
+        // This data may be the only copy of the newest writes.
         (DataState::Ahead, _) => Decision::Refuse(RefusalReason::DataAhead),
-        // It would have to join the cluster that it leaves.
+        // To get other data, the member would have to join the cluster that it is leaving.
         (
             DataState::OtherCluster
             | DataState::MemberRemoved
@@ -210,9 +233,10 @@ fn without_recovery(input: &DecisionInput) -> Decision {
     }
 }
 
+/// This member's data is missing, damaged or outdated.
 fn without_usable_data(input: &DecisionInput) -> Decision {
     match (input.listed_as, input.configured_members) {
-        // The members that weren't asked may have a quorum.
+        // Members that the configuration lacks weren't asked, and may have a quorum.
         (ListedAs::NoQuorum, ConfiguredMembers::Incomplete) => Decision::Wait(WaitReason::ConfigOutdated),
         (ListedAs::NoQuorum, ConfiguredMembers::Unknown) => Decision::Wait(WaitReason::RecordUnreadable),
         _ if input.data == DataState::Missing => without_data(input),
@@ -221,7 +245,8 @@ fn without_usable_data(input: &DecisionInput) -> Decision {
     }
 }
 
-/// No member has usable data: one member restores the backups.
+/// No member has usable data, but there was data once. The first member restores the backups. Without backups, all
+/// members refuse to start, because an empty cluster would hide the loss.
 fn without_usable_data_anywhere(input: &DecisionInput) -> Decision {
     let refusal = match (input.data, input.position, input.peer_data) {
         (DataState::Missing, MemberPosition::Only, _) | (DataState::Missing, _, PeerData::AllEmpty) => {
@@ -238,8 +263,9 @@ fn without_usable_data_anywhere(input: &DecisionInput) -> Decision {
     }
 }
 
-/// The data's own cluster says that it has removed the member. It may have added the member again since: then
-/// the volume is older than that, and the votes of the newer member are lost.
+/// The data's own cluster no longer has the member ID in the data. If it lists the member's name all the same, the
+/// member was added again later, and the volume is from before that. The newer member may have voted, which this volume
+/// doesn't remember, so it has to be removed too, unless it is a learner that has never started.
 fn with_data_of_removed_member(listed_as: ListedAs) -> Decision {
     match listed_as {
         ListedAs::Started | ListedAs::UnstartedVoter => Decision::Rejoin,
@@ -248,7 +274,8 @@ fn with_data_of_removed_member(listed_as: ListedAs) -> Decision {
     }
 }
 
-/// The member joins the cluster that this Etcd's other members run.
+/// One of several members has data of another cluster. It gives that data up only to join the cluster that this Etcd's
+/// other members run.
 fn with_data_of_other_cluster(listed_as: ListedAs) -> Decision {
     match listed_as {
         ListedAs::Started | ListedAs::UnstartedVoter => Decision::Rejoin,
@@ -262,7 +289,7 @@ fn with_data_of_other_cluster(listed_as: ListedAs) -> Decision {
 /// One of several members has damaged or outdated data.
 fn with_damaged_data(input: &DecisionInput) -> Decision {
     match (input.listed_as, input.peer_data) {
-        // A member that isn't listed as started may still have voted; only the damaged data could say so.
+        // A voter that isn't listed as started may still have voted. Only the damaged data could rule that out.
         (ListedAs::Started | ListedAs::UnstartedVoter, _) => Decision::Rejoin,
         (ListedAs::NotListed, _) => Decision::Join,
         (ListedAs::UnstartedLearner, _) => Decision::StartAsLearner,
@@ -276,28 +303,28 @@ fn with_damaged_data(input: &DecisionInput) -> Decision {
     }
 }
 
+/// The data directory is missing.
 fn without_data(input: &DecisionInput) -> Decision {
-    // One that was created as a learner is no founder: if it is listed as a voter, it was promoted.
-    match (
-        input.listed_as,
-        input.bootstrapped_before || input.created_as_learner,
-    ) {
+    // A member that was created as a learner is no founder: if it is listed as a voter, it has run and was promoted.
+    let may_have_voted = input.bootstrapped_before || input.created_as_learner;
+    match (input.listed_as, may_have_voted) {
         (ListedAs::OtherCluster, true | false) => Decision::Refuse(RefusalReason::WrongCluster),
         (ListedAs::NotListed, true | false) => Decision::Join,
         (ListedAs::UnstartedLearner, true | false) => Decision::StartAsLearner,
-        // A member that was bootstrapped before may have voted, even if it isn't listed as started. It must
-        // not vote again without remembering that.
+        // The member may have voted, even if it isn't listed as started. Without its data, it could vote twice in one
+        // term, so it needs a new member ID.
         (ListedAs::Started, true | false) | (ListedAs::UnstartedVoter, true) => Decision::Rejoin,
-        // A founding member starts for the first time.
+        // The other founders have formed the cluster already, and this one starts for the first time.
         (ListedAs::UnstartedVoter, false) => Decision::FormCluster,
         (ListedAs::NoQuorum, true | false) => match input.position {
-            MemberPosition::Only => without_data_and_peers(input),
+            MemberPosition::Only => only_member_without_data(input),
             _ => without_data_and_quorum(input),
         },
     }
 }
 
-fn without_data_and_peers(input: &DecisionInput) -> Decision {
+/// The only member has no data, so the records and the backups decide.
+fn only_member_without_data(input: &DecisionInput) -> Decision {
     use ClusterFormation::{Formed, Never, Unconfirmed, Unknown};
     match (input.created_as_learner, input.formation) {
         (true, Never | Unconfirmed | Formed | Unknown) => Decision::Wait(WaitReason::NoClusterToJoin),
@@ -308,7 +335,8 @@ fn without_data_and_peers(input: &DecisionInput) -> Decision {
     }
 }
 
-/// The other members have no quorum, so it depends on what they report about their volumes.
+/// One of several members has no data, and no cluster with a quorum answers. The decision depends on what the other
+/// members report about their volumes.
 fn without_data_and_quorum(input: &DecisionInput) -> Decision {
     use ClusterFormation::{Formed, Never, Unconfirmed, Unknown};
     use MemberPosition::First;
@@ -316,8 +344,9 @@ fn without_data_and_quorum(input: &DecisionInput) -> Decision {
         // No cluster is left to join, so the first member restores even if it was created as a learner.
         (Formed, PeerData::AllEmpty | PeerData::NoneUsable, First, true | false)
         | (Formed, PeerData::AllEmpty | PeerData::NoneUsable, _, false)
-        // No record is left of the cluster whose data is damaged.
+        // Damaged or outdated data on another volume proves that there was a cluster, even if no record is left.
         | (Never | Unconfirmed, PeerData::NoneUsable, _, false) => without_usable_data_anywhere(input),
+        // Any other member that a scale-out has added only ever joins.
         (_, _, _, true) => Decision::Wait(WaitReason::NoClusterToJoin),
         (Unknown, _, _, false) => Decision::Wait(WaitReason::RecordUnreadable),
         (Formed, PeerData::Usable | PeerData::Unknown, _, false)
@@ -325,11 +354,12 @@ fn without_data_and_quorum(input: &DecisionInput) -> Decision {
         (Unconfirmed, PeerData::AllEmpty | PeerData::Unknown, _, false) => {
             Decision::Wait(WaitReason::MembersUnknown)
         }
+        // `Never` implies that each member whose data is unknown had an empty volume when it began to start.
         (Never, PeerData::AllEmpty | PeerData::Unknown, _, false) => without_any_cluster(input),
     }
 }
 
-/// This Etcd has never formed a cluster. If there are backups, they are from before it was created.
+/// This Etcd has never formed a cluster, and no member has data. Any backups are of an earlier Etcd, and are restored.
 fn without_any_cluster(input: &DecisionInput) -> Decision {
     match (input.position, input.backups) {
         (_, StoredBackups::Absent | StoredBackups::NoStore) => Decision::FormCluster,

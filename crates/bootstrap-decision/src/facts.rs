@@ -1,5 +1,7 @@
-//! What the volume, the records, the other members and the store have answered before one start of etcd. Answers are only
-//! ever added: all conclusions are drawn by [`super::classify`].
+//! What the volume, the records, the other members and the store have answered before one start of etcd.
+//!
+//! The steward only ever adds answers, and never interprets them: [`super::classify`] draws all conclusions. A failed
+//! request is an answer too (an error, an `Unknown` or a missing entry), so no question is asked twice.
 
 mod records;
 mod stored_index;
@@ -18,46 +20,54 @@ pub use self::{
 };
 use super::decision::input::{Intent, ListedAs};
 
-/// An answer is `None` until its [`Question`] was asked. The texts of errors are for users.
+/// Everything that is known for one decision. An optional field is `None` until its [`Question`] was asked. The error
+/// texts are shown to users.
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
     pub member: OwnMember,
     pub volume: OwnVolume,
+    /// Whether the store has any backups.
     pub has_backups: Option<Result<bool, String>>,
+    /// Which clusters have stored backups, and up to which revision.
     pub history: Option<Result<StoredHistory, String>>,
+    /// The records of all members, and the reports of the other members.
     pub members: Option<Members>,
+    /// One view from each other wanted member whose etcd has answered with a quorum.
     pub running: Option<Vec<ClusterView>>,
+    /// One view or error from each endpoint outside of this Etcd.
     pub foreign: Option<Vec<Result<ClusterView, String>>>,
-    /// By the names of the members.
+    /// The Raft index in each member's Lease, by member name. A Lease that can't be read has no entry.
     pub leases: Option<BTreeMap<String, StoredIndex>>,
+    /// The state of the other voters of the running cluster.
     pub voters: Option<OtherVoters>,
 }
 
-/// Asks for the field of [`Facts`] with the same name. Where the member can start without an answer, `is_needed` is false,
-/// and it is awaited only briefly.
+/// Asks the steward to fill the field of [`Facts`] with the same name. `is_needed` is false if the member can start
+/// without an answer, which allows the steward to use a short timeout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Question {
     HasBackups,
     History,
     Members,
-    /// To the etcds of the other wanted members.
+    /// Asks the etcds of the other wanted members.
     Running {
         is_needed: bool,
     },
-    /// To the endpoints of `bootstrapWithExistingCluster`, and to the recorded foreign voters.
+    /// Asks the endpoints of `bootstrapWithExistingCluster`, and the recorded foreign voters.
     Foreign {
         is_needed: bool,
     },
+    /// Reads this member's Lease and, with `of_others`, the Leases of the other wanted members.
     Leases {
         of_others: bool,
     },
-    /// To the voters of the cluster that has answered at this URL.
+    /// Asks the other voters of the cluster that has answered at `url`.
     Voters {
         url: String,
     },
 }
 
-/// What the steward knows without asking.
+/// What the steward knows about its own member before any question.
 #[derive(Debug, Clone, Default)]
 pub struct OwnMember {
     pub name: String,
@@ -70,27 +80,29 @@ pub struct OwnMember {
     pub etcd_version: String,
     pub intent: Intent,
     pub has_store: bool,
+    /// Whether the steward's own status shows an earlier bootstrap. See also [`Records::bootstrapped_before`].
     pub bootstrapped_before: bool,
-    /// Whether its EtcdMember is known to name no cluster.
+    /// Whether the API server has confirmed that this member's `EtcdMember` names no cluster.
     pub lacks_record: bool,
-    /// Those that its etcd has listed last, which its record may lack.
+    /// The foreign voters that this member's etcd has listed last. The `EtcdMember` may not have them yet.
     pub foreign_voters: Vec<ForeignVoter>,
     /// How often in a row etcd has just panicked.
     pub panics: u32,
-    /// Whether it has left the first election to others for long enough.
+    /// Whether this member has waited long enough for members with newer data to elect the first leader.
     pub has_yielded: bool,
 }
 
+/// What the steward has found on its own volume: the data directory, and the record in `identity.json`.
 #[derive(Debug, Clone, Default)]
 pub struct OwnVolume {
     pub data: Data,
-    /// The cluster that this Etcd has recorded there.
+    /// The cluster in the volume's record. `None` if there is none, or if an earlier Etcd wrote the record.
     pub recorded_cluster: Option<String>,
-    /// That of the cluster which the volume was last used for, by whichever Etcd.
+    /// The lineage of the cluster that the volume was last used for, by this Etcd or an earlier one.
     pub lineage: Lineage,
-    /// UID of the deleted Etcd that has left the volume.
+    /// The UID of the deleted Etcd of the same name that has left this volume behind.
     pub earlier_etcd: Option<String>,
-    /// Whether an earlier attempt has found the backups to be newer.
+    /// Whether an earlier attempt to start has found the backups to be newer than the data.
     pub was_outdated: bool,
 }
 
@@ -99,11 +111,13 @@ pub struct OwnVolume {
 pub enum Data {
     Missing,
     Intact(Box<DataDir>),
-    /// `revision` is the last one of the database, or 0 if that is damaged too.
+    /// etcd can't start on the data. `revision` is the last one in the database, or 0 if the database is damaged too.
     Damaged {
         revision: i64,
     },
+    /// Another process uses the data directory.
     Locked,
+    /// The volume belongs to another member, or to an Etcd of another name.
     OfOtherMember,
     #[default]
     Unreadable,
@@ -122,7 +136,7 @@ impl Data {
         Some(self.intact()?.cluster_id?.to_string())
     }
 
-    /// The highest revision that intact data can have once its log is applied: an entry makes at most one.
+    /// An upper bound for the revision of intact data once its log is applied. Each entry adds at most one revision.
     pub fn reachable_revision(&self) -> Option<i64> {
         let data_dir = self.intact()?;
         let unapplied = data_dir.last_log_index.saturating_sub(data_dir.consistent_index);
@@ -130,45 +144,49 @@ impl Data {
     }
 }
 
-/// What the manifests in the store say.
+/// What the manifests in the store say about the timelines there.
 #[derive(Debug, Clone, Default)]
 pub struct StoredHistory {
+    /// One entry for each cluster that has stored snapshots.
     pub clusters: Vec<Origin>,
     /// The highest revision among the snapshots that a restore chooses from.
     pub last_revision: i64,
-    /// The cluster that a restore would choose, and its last revision. May be left out unless that is beyond
-    /// [`Data::reachable_revision`].
+    /// The ID of the cluster that a restore would choose, and the revision that it would reach. Finding that out is
+    /// slow, so the steward may leave it out unless the backups go beyond [`Data::reachable_revision`].
     pub newest: Option<(String, i64)>,
 }
 
+/// What the members have recorded earlier, and what they report at present.
 #[derive(Debug, Clone, Default)]
 pub struct Members {
     pub records: Records,
-    /// One for each other wanted member.
+    /// One report for each other wanted member, even for those that don't answer.
     pub volumes: Vec<PeerVolume>,
 }
 
-/// What the steward of another member reports.
+/// What the steward of another member reports about its volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerVolume {
     pub member: String,
     pub contents: VolumeContents,
     /// A Raft index that the member has applied in the cluster of `contents`.
     pub applied_index: u64,
-    /// The last revision of its database; 0 unless that is intact and not in use.
+    /// The last revision in the member's database. 0 if the database is damaged, missing or in use.
     pub revision: i64,
-    /// Its [`Data::reachable_revision`]; 0 while it is in use.
+    /// The member's [`Data::reachable_revision`]. 0 while its etcd runs.
     pub reachable_revision: i64,
     pub lineage: Lineage,
 }
 
 impl PeerVolume {
-    pub fn is_unheard(&self) -> bool {
+    /// Whether the member hasn't said what is on its volume, which may therefore have any data.
+    pub fn is_unknown(&self) -> bool {
         self.contents == VolumeContents::Unknown
     }
 }
 
 impl Members {
+    /// Whether another member reports intact data of this cluster, or runs in it.
     pub fn have_data_of(&self, cluster: &str) -> bool {
         self.volumes
             .iter()
@@ -191,9 +209,9 @@ pub struct ClusterView {
     pub id: String,
     /// Client URL of the member that has answered.
     pub url: String,
-    /// Whether that member is one of this Etcd's, by its peer URLs.
+    /// Whether the member that has answered is one of this Etcd's, judged by its peer URLs.
     pub is_from_wanted_member: bool,
-    /// Whether it has a member that `bootstrapWithExistingCluster` names.
+    /// Whether the cluster has a member that `bootstrapWithExistingCluster` names.
     pub is_named_in_spec: bool,
     pub listed_as: ListedAs,
     /// The name and peer URLs of each member, by its ID.
@@ -204,9 +222,9 @@ pub struct ClusterView {
 /// The voters of a running cluster besides this member.
 #[derive(Debug, Clone, Default)]
 pub struct OtherVoters {
-    /// Says what is missing if they have no quorum by themselves.
+    /// `None` if these voters have a quorum without this member. Otherwise, an explanation for users.
     pub missing_quorum: Option<String>,
-    /// Says what is missing if their database doesn't fit beside the data on this volume.
+    /// `None` if a copy of their database fits on this volume beside the old data. Otherwise, an explanation for users.
     pub missing_room: Option<String>,
     /// The highest Raft index that one of them has applied.
     pub applied_index: Option<u64>,
@@ -214,37 +232,40 @@ pub struct OtherVoters {
     pub commit_index: Option<u64>,
 }
 
-/// A conclusion, or the question that has to be answered first.
-pub(crate) type Asking<T> = Result<T, Question>;
+/// A result, or the question that has to be answered first. `?` passes the question up to the steward.
+pub(crate) type NeedsInput<T> = Result<T, Question>;
 
 impl Facts {
-    pub(crate) fn members(&self) -> Asking<&Members> {
+    pub(crate) fn members(&self) -> NeedsInput<&Members> {
         self.members.as_ref().ok_or(Question::Members)
     }
 
-    pub(crate) fn history(&self) -> Asking<&Result<StoredHistory, String>> {
+    pub(crate) fn timelines(&self) -> NeedsInput<&Result<StoredHistory, String>> {
         self.history.as_ref().ok_or(Question::History)
     }
 
-    pub(crate) fn running(&self, is_needed: bool) -> Asking<&[ClusterView]> {
+    pub(crate) fn running(&self, is_needed: bool) -> NeedsInput<&[ClusterView]> {
         self.running.as_deref().ok_or(Question::Running { is_needed })
     }
 
-    pub(crate) fn voters(&self, cluster: &ClusterView) -> Asking<&OtherVoters> {
+    pub(crate) fn voters(&self, cluster: &ClusterView) -> NeedsInput<&OtherVoters> {
         self.voters.as_ref().ok_or_else(|| Question::Voters {
             url: cluster.url.clone(),
         })
     }
 
-    pub(crate) fn foreign(&self, is_needed: bool) -> Asking<&[Result<ClusterView, String>]> {
+    /// The answers from outside of this Etcd. Asks only if the spec joins a cluster, or foreign voters are known.
+    pub(crate) fn foreign(&self, is_needed: bool) -> NeedsInput<&[Result<ClusterView, String>]> {
         if !self.member.intent.joins_existing && self.foreign_voters().is_empty() {
             return Ok(&[]);
         }
         self.foreign.as_deref().ok_or(Question::Foreign { is_needed })
     }
 
-    /// Whether the data is of a cluster that has formed, and that the volume or the member's record lacks. The volume alone
-    /// doesn't show it in a pod that came back with the configuration of an earlier Etcd.
+    /// Whether the volume has data of a formed cluster that this Etcd has no record of running on.
+    ///
+    /// The `EtcdMember` is checked as well as the volume: a pod may come back with the configuration of an earlier
+    /// Etcd, and then the record on the volume looks like its own.
     pub(crate) fn has_inherited_data(&self) -> bool {
         let OwnVolume {
             data,
@@ -255,6 +276,7 @@ impl Facts {
             && (self.member.lacks_record || *recorded_cluster != data.cluster())
     }
 
+    /// The foreign voters that this member has seen, and those in the records, if these were read.
     pub fn foreign_voters(&self) -> BTreeSet<&ForeignVoter> {
         let statuses = self
             .members
@@ -275,7 +297,8 @@ impl Facts {
         lineages
     }
 
-    /// The lineages of all clusters that this Etcd is known to have had. A cluster that is made now succeeds them all.
+    /// The lineages of all clusters that this Etcd is known to have had. A restore or recovery names all of them as
+    /// replaced, so that their volumes are recognized if they come back.
     pub fn lineages(&self) -> Vec<Lineage> {
         let mut lineages = self.lineages_of_members();
         lineages.extend(
@@ -284,11 +307,11 @@ impl Facts {
                 .cluster()
                 .map(|cluster| Lineage::of(&cluster, [])),
         );
-        if let Some(Ok(history)) = &self.history {
+        if let Some(Ok(timelines)) = &self.history {
             // An Etcd of another name isn't replaced by a restore of its backups.
             let is_own = |origin: &&Origin| origin.etcd.as_ref() == Some(&self.member.etcd);
             lineages.extend(
-                history
+                timelines
                     .clusters
                     .iter()
                     .filter(is_own)

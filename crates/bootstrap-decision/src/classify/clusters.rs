@@ -1,12 +1,26 @@
-//! Finds this Etcd's cluster among those that answer. An address may lead to any etcd, so a cluster is accepted only if this
-//! Etcd has recorded it, if the member that answers is one of this Etcd's, or if the spec names it.
+//! Finds this Etcd's cluster among the clusters that answer.
+//!
+//! # Invariants
+//!
+//! - An address may lead to any etcd, and a join changes the member list there. So a cluster is accepted only if this
+//!   Etcd has recorded it, if the member that answers is one of this Etcd's, or if the spec names it.
+//! - If two clusters qualify equally, neither is chosen. Joining one would take sides in a split brain.
+//!
+//! # Example
+//!
+//! The only record that `main-2` can read says cluster `a`, but `main-0` has since restored cluster `b`, and answers
+//! for that. Its peer URL is that of a member of this Etcd, so `b` is selected. If `main-1` also answered for `a`, then
+//! `a` would be selected. If both clusters were recorded, or neither, a person would have to choose.
 
 use std::collections::BTreeSet;
 
 use crate::facts::ClusterView;
 
-/// Selects the recorded cluster or, if that doesn't answer, the only one that members of this Etcd are in. `None` if nobody
-/// has answered. The error describes other clusters, or several of which a person has to choose one.
+/// Selects the recorded cluster or, if that doesn't answer, the only cluster that members of this Etcd are in: after a
+/// restore, the records may not have the new cluster yet.
+///
+/// Returns `None` if nobody has answered. Returns an error for users if only unrelated clusters answer, or several of
+/// which a person has to choose one.
 pub fn select_cluster<'a>(
     answers: &[&'a ClusterView],
     recorded: &BTreeSet<String>,
@@ -36,8 +50,10 @@ pub fn select_cluster<'a>(
     Err(parts.join(", "))
 }
 
-/// The answers of foreign members that are in the right cluster. Once members of this Etcd are in a `known` cluster, no other
-/// is right: after a recovery, the one that they had joined may still run.
+/// Keeps the answers of foreign members that are in the right cluster, and explains the others in `notes`.
+///
+/// The cluster that the spec names is right only while no cluster is `known`. After a recovery, the cluster that this
+/// Etcd had once joined may still run, and must not be joined again.
 pub(super) fn accept_foreign<'a>(
     answers: &'a [Result<ClusterView, String>],
     known: &BTreeSet<String>,
@@ -67,7 +83,8 @@ pub(super) fn accept_foreign<'a>(
 mod tests {
     use super::*;
 
-    /// Members of this Etcd answer for the clusters `a` and `c`, and a stranger for `b`.
+    /// Each row has the clusters that answer, the recorded clusters, and the selected cluster or the end of the error.
+    /// Members of this Etcd answer for the clusters `a` and `c`, and an unrelated etcd for `b`.
     #[test]
     fn selects_only_this_etcds_cluster() {
         for (answers, recorded, expected) in [

@@ -1,9 +1,21 @@
-//! Decides whether intact data belongs to this Etcd's cluster:
+//! Decides whether intact data belongs to this Etcd's cluster. The strongest evidence that is available counts:
 //!
-//! - If the other members run a cluster with a quorum, that is this Etcd's cluster.
-//! - Otherwise the records decide. Data of a cluster that isn't recorded doesn't belong to this Etcd.
-//! - Without records, the cluster that a majority of the volumes belongs to counts. Data that could serve
-//!   without the other members remains unconfirmed until enough of them have reported what they have.
+//! 1. If the other members run a cluster with a quorum, that is this Etcd's cluster.
+//! 2. Otherwise the records decide. If they name any cluster, data of another one doesn't belong to this Etcd.
+//! 3. If the records are missing or incomplete, the cluster on a majority of the volumes is this Etcd's.
+//!
+//! # Invariants
+//!
+//! - Data whose quorum is a majority of the wanted members starts unless something contradicts it. Two such clusters
+//!   can't both have a quorum, so it needn't wait for reports.
+//! - Data with fewer voters could serve beside another cluster. Unless the complete records confirm it, it waits for
+//!   the reports of other members.
+//!
+//! # Example
+//!
+//! An Etcd of three members is created again, so nothing is recorded. `main-0` has data of cluster `a` with itself as
+//! the only voter, and would serve at once. While the others don't answer, the data is `Unconfirmed`. If both report
+//! cluster `b`, it is `OtherCluster`. If both report empty volumes, it is `ThisEtcd`.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +43,7 @@ pub(super) struct OriginInput<'a> {
     pub(super) running_cluster: Option<&'a str>,
     /// The clusters that the members have recorded.
     pub(super) recorded_clusters: &'a BTreeSet<String>,
-    /// Whether the records of all members could be read, and not only the one on this volume.
+    /// Whether the `EtcdMember` of every member was read, and at least one of them names a cluster.
     pub(super) has_all_records: bool,
     /// The contents of all other wanted members' volumes.
     pub(super) peer_volumes: Vec<&'a VolumeContents>,
@@ -51,6 +63,7 @@ impl OriginInput<'_> {
             (false, 0) => self.decide_by_volumes(),
             (false, _) => DataOrigin::OtherCluster,
             (true, 1) if self.has_all_records => DataOrigin::ThisEtcd,
+            // A record that couldn't be read may name a newer cluster.
             (true, 1) => self.decide_by_volumes(),
             (true, _) => self.decide_between_records(),
         }
@@ -71,8 +84,8 @@ impl OriginInput<'_> {
         )
     }
 
-    /// Members have recorded different clusters: the data is only used if no other member can have data of
-    /// another one.
+    /// The members have recorded different clusters, among them that of the data. The data is used only if no other
+    /// member can have data of another cluster.
     fn decide_between_records(&self) -> DataOrigin {
         let may_have_other_data = |contents: &&VolumeContents| match contents {
             VolumeContents::Unknown | VolumeContents::Starting => true,
@@ -87,7 +100,7 @@ impl OriginInput<'_> {
         }
     }
 
-    /// Decides by the other members' volumes, if no cluster is recorded, or only on this volume.
+    /// Decides by the other members' volumes. Used when no cluster is recorded, or the records are incomplete.
     fn decide_by_volumes(&self) -> DataOrigin {
         let majority_of_wanted = majority(self.peer_volumes.len() + 1);
         let clusters = || {
@@ -102,7 +115,7 @@ impl OriginInput<'_> {
             _ => false,
         };
         if self.peer_volumes.iter().any(runs_other_cluster) {
-            // It may serve clients even though it doesn't answer this member.
+            // That cluster may serve clients, even though its etcds haven't answered this member.
             return DataOrigin::Unconfirmed;
         }
         if other_clusters
@@ -111,6 +124,7 @@ impl OriginInput<'_> {
         {
             return DataOrigin::OtherCluster;
         }
+        // The volumes disagree, so this data needs a majority of them, its own included.
         if !other_clusters.is_empty() {
             return if 1 + volumes_of(self.data_cluster) >= majority_of_wanted {
                 DataOrigin::ThisEtcd
@@ -118,14 +132,15 @@ impl OriginInput<'_> {
                 DataOrigin::Unconfirmed
             };
         }
-        let needs_others = self
+        // No report contradicts the data, but members that haven't reported may have another cluster.
+        let quorum_needs_majority = self
             .voters
             .is_some_and(|voters| majority(voters) >= majority_of_wanted);
         let reports = self
             .peer_volumes
             .iter()
             .filter(|contents| ***contents != VolumeContents::Unknown);
-        if needs_others || reports.count() >= majority_of_others(self.peer_volumes.len()) {
+        if quorum_needs_majority || reports.count() >= majority_of_others(self.peer_volumes.len()) {
             DataOrigin::ThisEtcd
         } else {
             DataOrigin::Unconfirmed
@@ -153,84 +168,120 @@ mod tests {
         }
     }
 
-    /// The running cluster, those that are recorded, whether all records were read, voters, the other members' volumes,
-    /// and the expected origin. The data is of cluster `a`. Each volume is a letter: `-` unknown, `e` empty, `s`
-    /// starting without data, `d` damaged, `A` or `B` data of that cluster, `a` or `b` running in it.
-    type Row = (&'static str, &'static str, bool, usize, &'static str, DataOrigin);
+    /// A member with data of cluster `a`. Unless a method says otherwise, no cluster runs, and none is recorded.
+    #[derive(Default)]
+    struct Case {
+        voters: usize,
+        peers: &'static str,
+        running: Option<&'static str>,
+        recorded: &'static str,
+        lacks_records: bool,
+    }
 
-    fn check(rows: &[Row]) {
-        for (running, recorded, has_all_records, voters, volumes, expected) in rows {
-            let recorded: BTreeSet<_> = recorded.split_whitespace().map(str::to_owned).collect();
-            let volumes: Vec<_> = volumes.chars().map(contents).collect();
+    /// Begins a case whose data lists this number of voters.
+    fn voters(voters: usize) -> Case {
+        Case {
+            voters,
+            ..Case::default()
+        }
+    }
+
+    impl Case {
+        /// Each letter is the volume of another member: `-` unknown, `e` empty, `s` starting without data, `d` damaged,
+        /// `A` or `B` intact data of that cluster, `a` or `b` running in it.
+        fn peers(self, peers: &'static str) -> Self {
+            Self { peers, ..self }
+        }
+
+        fn running(mut self, cluster: &'static str) -> Self {
+            self.running = Some(cluster);
+            self
+        }
+
+        /// The records of all members name these clusters, separated by spaces.
+        fn recorded(self, recorded: &'static str) -> Self {
+            Self { recorded, ..self }
+        }
+
+        /// Only the record on this member's volume could be read.
+        fn own_record(mut self, cluster: &'static str) -> Self {
+            self.lacks_records = true;
+            self.recorded(cluster)
+        }
+
+        #[track_caller]
+        fn gives(self, expected: DataOrigin) {
+            let recorded: BTreeSet<_> = self.recorded.split_whitespace().map(str::to_owned).collect();
+            let volumes: Vec<_> = self.peers.chars().map(contents).collect();
             let input = OriginInput {
                 data_cluster: "a",
-                voters: Some(*voters),
-                running_cluster: Some(*running).filter(|running| !running.is_empty()),
+                voters: Some(self.voters),
+                running_cluster: self.running,
                 recorded_clusters: &recorded,
-                has_all_records: *has_all_records,
+                has_all_records: !self.lacks_records,
                 peer_volumes: volumes.iter().collect(),
             };
-            assert_eq!(input.decide(), *expected, "{input:?}");
+            assert_eq!(input.decide(), expected, "{input:?}");
         }
     }
 
     #[test]
     fn decides_the_origin_by_running_and_recorded_clusters() {
-        check(&[
-            // The other members run a cluster.
-            ("a", "", true, 3, "--", ThisEtcd),
-            ("b", "", true, 3, "AA", OtherCluster),
-            ("a", "b", true, 3, "--", ThisEtcd),
-            ("b", "a", true, 3, "A-", OtherCluster),
-            // All records were read: the other members aren't needed.
-            ("", "a", true, 3, "--", ThisEtcd),
-            ("", "a", true, 1, "--", ThisEtcd),
-            ("", "a", true, 1, "", ThisEtcd),
-            // Another cluster is recorded.
-            ("", "b", true, 3, "AA", OtherCluster),
-            ("", "b", true, 3, "--", OtherCluster),
-            ("", "b", false, 1, "", OtherCluster),
-            // Two clusters are recorded.
-            ("", "a b", true, 3, "A-", Unconfirmed),
-            ("", "a b", true, 3, "AB", Unconfirmed),
-            ("", "a b", true, 3, "Ae", ThisEtcd),
-            ("", "a b", true, 1, "ee", ThisEtcd),
-            ("", "a b", true, 1, "se", Unconfirmed),
-            ("", "b c", true, 1, "ee", OtherCluster),
-        ]);
+        // The other members run a cluster.
+        voters(3).peers("--").running("a").gives(ThisEtcd);
+        voters(3).peers("AA").running("b").gives(OtherCluster);
+        voters(3).peers("--").running("a").recorded("b").gives(ThisEtcd);
+        voters(3)
+            .peers("A-")
+            .running("b")
+            .recorded("a")
+            .gives(OtherCluster);
+        // All records were read: the other members aren't needed.
+        voters(3).peers("--").recorded("a").gives(ThisEtcd);
+        voters(1).peers("--").recorded("a").gives(ThisEtcd);
+        voters(1).peers("").recorded("a").gives(ThisEtcd);
+        // Another cluster is recorded.
+        voters(3).peers("AA").recorded("b").gives(OtherCluster);
+        voters(3).peers("--").recorded("b").gives(OtherCluster);
+        voters(1).peers("").own_record("b").gives(OtherCluster);
+        // Two clusters are recorded.
+        voters(3).peers("A-").recorded("a b").gives(Unconfirmed);
+        voters(3).peers("AB").recorded("a b").gives(Unconfirmed);
+        voters(3).peers("Ae").recorded("a b").gives(ThisEtcd);
+        voters(1).peers("ee").recorded("a b").gives(ThisEtcd);
+        voters(1).peers("se").recorded("a b").gives(Unconfirmed);
+        voters(1).peers("ee").recorded("b c").gives(OtherCluster);
     }
 
     #[test]
     fn decides_the_origin_by_volumes() {
-        check(&[
-            // No cluster is recorded, for example because the Etcd was deleted and created again.
-            ("", "", true, 3, "--", ThisEtcd),
-            ("", "", true, 3, "A-", ThisEtcd),
-            ("", "", true, 3, "AB", ThisEtcd),
-            ("", "", true, 3, "BB", OtherCluster),
-            ("", "", true, 3, "B-", Unconfirmed),
-            ("", "", true, 3, "Bd", Unconfirmed),
-            ("", "", true, 1, "", ThisEtcd),
-            // With fewer voters than wanted members, the data could serve without the others.
-            ("", "", true, 1, "--", Unconfirmed),
-            ("", "", true, 1, "e-", Unconfirmed),
-            ("", "", true, 1, "ee", ThisEtcd),
-            ("", "", true, 1, "es", ThisEtcd),
-            ("", "", true, 1, "AA", ThisEtcd),
-            ("", "", true, 1, "BB", OtherCluster),
-            ("", "", true, 3, "AA--", Unconfirmed),
-            ("", "", true, 3, "AAe-", ThisEtcd),
-            ("", "", true, 4, "----", ThisEtcd),
-            // Only this volume has a record.
-            ("", "a", false, 3, "--", ThisEtcd),
-            ("", "a", false, 1, "--", Unconfirmed),
-            ("", "a", false, 1, "ee", ThisEtcd),
-            ("", "a", false, 3, "BB", OtherCluster),
-            // A member runs in another cluster, which may serve clients.
-            ("", "a", false, 3, "Ab", Unconfirmed),
-            ("", "", true, 3, "Ab", Unconfirmed),
-            ("", "a", false, 3, "a-", ThisEtcd),
-        ]);
+        // No cluster is recorded, for example because the Etcd was deleted and created again.
+        voters(3).peers("--").gives(ThisEtcd);
+        voters(3).peers("A-").gives(ThisEtcd);
+        voters(3).peers("AB").gives(ThisEtcd);
+        voters(3).peers("BB").gives(OtherCluster);
+        voters(3).peers("B-").gives(Unconfirmed);
+        voters(3).peers("Bd").gives(Unconfirmed);
+        voters(1).peers("").gives(ThisEtcd);
+        // With fewer voters than wanted members, the data could serve without the others.
+        voters(1).peers("--").gives(Unconfirmed);
+        voters(1).peers("e-").gives(Unconfirmed);
+        voters(1).peers("ee").gives(ThisEtcd);
+        voters(1).peers("es").gives(ThisEtcd);
+        voters(1).peers("AA").gives(ThisEtcd);
+        voters(1).peers("BB").gives(OtherCluster);
+        voters(3).peers("AA--").gives(Unconfirmed);
+        voters(3).peers("AAe-").gives(ThisEtcd);
+        voters(4).peers("----").gives(ThisEtcd);
+        // Only this volume has a record.
+        voters(3).peers("--").own_record("a").gives(ThisEtcd);
+        voters(1).peers("--").own_record("a").gives(Unconfirmed);
+        voters(1).peers("ee").own_record("a").gives(ThisEtcd);
+        voters(3).peers("BB").own_record("a").gives(OtherCluster);
+        // A member runs in another cluster, which may serve clients.
+        voters(3).peers("Ab").own_record("a").gives(Unconfirmed);
+        voters(3).peers("Ab").gives(Unconfirmed);
+        voters(3).peers("a-").own_record("a").gives(ThisEtcd);
     }
 
     #[test]

@@ -1,6 +1,19 @@
-//! The first members of a cluster. etcd derives the cluster's ID from their peer URLs, so all of them have to
-//! start with the same list. Until the cluster has formed, the spec may still get another one, for example because
-//! the members couldn't reach each other.
+//! Checks data that has only the *founders*: the initial member list, which etcd stores at its first start, before any
+//! leader is elected. etcd derives the cluster ID from that list, so all founders have to start with the same one.
+//! Until the cluster has formed, the spec may still change the list, for example because the members couldn't reach
+//! each other.
+//!
+//! # Invariants
+//!
+//! - Starting on such data forms an empty cluster, so it isn't done while there are backups, or may be.
+//! - The data is discarded only if the cluster can't have formed without this member. Otherwise the member could form
+//!   or restore a second cluster beside it.
+//!
+//! # Example
+//!
+//! `main-0` of three founders was started with wrong peer URLs, which the spec has corrected since. If `main-1` reports
+//! an empty volume, `main-2` alone can't have had a quorum. The data then counts as `Missing`. If neither answers, the two
+//! may have formed the cluster, so the data is `Unconfirmed`, and `main-0` waits.
 
 use api::quorum::majority;
 use etcd_storage::{cluster::Id, validate::DataDir};
@@ -10,10 +23,10 @@ use crate::{
     facts::PeerVolume,
 };
 
-/// Checks data that has only the founders of a cluster that nobody knows of. Returns `None` if etcd may start
-/// on it, or else its state and the reason. A start forms an empty cluster, so the rules for a member without
-/// data apply.
-pub(super) fn objection(
+/// Checks data that has only the founders of a cluster that no record and no other volume knows. Returns `None` if etcd
+/// may start on the data, and otherwise its state with a note for users. `founding_id` is the cluster ID that the
+/// wanted members would get, or `None` if etcd would refuse their list.
+pub(super) fn check(
     founding_id: Option<Id>,
     data_dir: &DataDir,
     peers: &[PeerVolume],
@@ -29,9 +42,10 @@ pub(super) fn objection(
         StoredBackups::Unknown => return Some((DataState::Unconfirmed, "the store may have backups")),
         StoredBackups::Absent | StoredBackups::NoStore => return None,
     };
-    let silent = peers.iter().filter(|peer| peer.is_unheard());
+    // The data is unwanted, but a quorum of the other founders may have formed its cluster without this member.
+    let unknown = peers.iter().filter(|peer| peer.is_unknown());
     let founders = data_dir.voters.unwrap_or(peers.len() + 1);
-    Some(if silent.count() >= majority(founders) {
+    Some(if unknown.count() >= majority(founders) {
         (
             DataState::Unconfirmed,
             "the members that don't answer may have formed its cluster",
@@ -69,7 +83,7 @@ mod tests {
                 contents,
                 ..PeerVolume::default()
             });
-            let found = objection(founding_id, &data_dir, &peers, backups).map(|(data, _)| data);
+            let found = check(founding_id, &data_dir, &peers, backups).map(|(data, _)| data);
             assert_eq!(found, expected, "{founding_id:?} {peers:?} {backups:?}");
         }
     }

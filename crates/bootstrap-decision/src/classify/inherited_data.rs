@@ -1,5 +1,22 @@
-//! Intact data that this Etcd has never run on, as when its namespace comes back from a backup. Such volumes may be
-//! older than the cluster's snapshots, of different moments, or from before a restore. See docs/design/0011-whose-data.md.
+//! Decides whether inherited data is the newest that there is. Data is inherited if this Etcd has no record of running
+//! on it, as when its namespace comes back from a backup. Such volumes may be older than the cluster's snapshots,
+//! copied at different moments, or from before a restore. See `docs/design/0011-whose-data.md` and `0012-rejoin.md`.
+//!
+//! # Invariants
+//!
+//! - Data that is found to be older than its cluster's backups starts only if it can catch up from another member.
+//!   Otherwise stored writes would be lost, and the store would get different writes for the same revisions of one
+//!   cluster ID.
+//! - The first member to start on the volumes of an earlier Etcd waits for the reports of all others, and for the
+//!   store. Any of them may have a cluster that has replaced its own.
+//! - If a person has deleted the records to choose a volume of a replaced cluster, its data isn't given up for the
+//!   backups.
+//!
+//! # Example
+//!
+//! A namespace comes back with volumes of cluster `a` at revision 10, and the backups of `a` reach revision 20. All
+//! three members find their data `Outdated`, and `main-0` restores the backups. If the volume of `main-2` reached
+//! revision 20, the data of all three would be `Usable`, and the other two would catch up through Raft.
 
 use std::collections::BTreeSet;
 
@@ -8,23 +25,25 @@ use etcd_storage::validate::DataDir;
 use snapstore::lineage::{Lineage, Origin};
 
 use super::clusters::accept_foreign;
-use crate::facts::{Asking, Facts, PeerVolume, StoredHistory, VolumeContents};
+use crate::facts::{Facts, NeedsInput, PeerVolume, StoredHistory, VolumeContents};
 
 /// How inherited data compares with the backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum InheritedData {
+    /// Nothing in the store speaks against the data, or the member can catch up from another member.
     Usable,
-    /// The backups take its place: they have revisions that the member can get neither from its log nor from another
-    /// member, or are of a cluster that has replaced its own.
+    /// The backups take the place of the data. Either they have revisions that the member can get neither from its log
+    /// nor from another member, or they are of a cluster that has replaced the data's cluster.
     Outdated,
-    /// The backups are of a later cluster, but a person may want this data all the same.
-    Abandoned,
+    /// The backups seem to be of a later cluster, but that isn't certain, or a person may want this data all the same.
+    /// The member neither starts on the data nor restores the backups over it.
+    PossiblyReplaced,
     /// The data may be outdated, and the store can't be read.
-    Uncompared,
+    StoreUnreadable,
 }
 
-/// `None` if the data isn't inherited.
-pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> Asking<Option<InheritedData>> {
+/// Compares inherited data with the backups. Returns `None` if the data isn't inherited.
+pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> NeedsInput<Option<InheritedData>> {
     let volume = &facts.volume;
     let (Some(data_dir), Some(id)) = (volume.data.intact(), volume.data.cluster()) else {
         return Ok(None);
@@ -36,11 +55,11 @@ pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> Asking<Option<I
     if !facts.member.has_store {
         return usable;
     }
-    let history = facts.history()?;
-    let later = history
+    let timelines = facts.timelines()?;
+    let later = timelines
         .as_ref()
         .ok()
-        .and_then(|history| later_cluster(facts, history, &id));
+        .and_then(|timelines| later_cluster(facts, timelines, &id));
     let behind = || {
         let note = format!(
             "the data ends at revision {}, and the backups of its cluster are newer",
@@ -48,7 +67,7 @@ pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> Asking<Option<I
         );
         (InheritedData::Outdated, note)
     };
-    let (found, note) = match (later, history) {
+    let (found, note) = match (later, timelines) {
         (Some(found), _) => (
             found,
             format!(
@@ -56,22 +75,24 @@ pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> Asking<Option<I
              another prefix"
             ),
         ),
-        (None, Ok(history)) if cluster_ahead(facts, history) == Some(id.as_str()) => behind(),
+        (None, Ok(timelines)) if cluster_ahead(facts, timelines) == Some(id.as_str()) => behind(),
+        // An outage of the store doesn't undo what an earlier attempt has found.
         (None, Err(_)) if volume.was_outdated => behind(),
         (None, Err(error)) if volume.earlier_etcd.is_some() => (
-            InheritedData::Uncompared,
+            InheritedData::StoreUnreadable,
             format!(
                 "the volume is of an earlier Etcd, and the backups may have newer data: {error}. Repair the store; or, to go on \
              without that data, delete identity.json on the volume"
             ),
         ),
-        // A volume that another operator has used, or whose records were deleted, is most likely current.
+        // Either the backups aren't newer, or the store can't be read and the volume isn't of an earlier Etcd. Such a
+        // volume was used by another operator, or its records were deleted, so it is most likely current.
         (None, _) => return usable,
     };
-    let stored = history.as_ref().ok().and_then(|history| history.newest.as_ref());
-    let has_all = |peer| has_all_of(peer, &id, stored.map(|(_, end)| *end));
+    let newest = timelines.as_ref().ok().and_then(|stored| stored.newest.as_ref());
+    let has_all = |peer| has_all_of(peer, &id, newest.map(|(_, end)| *end));
     let can_catch_up = later.is_none() && facts.members()?.volumes.iter().any(has_all);
-    // During a takeover, the other members run the cluster without stewards.
+    // The etcds are asked too: during a takeover, the other members run the cluster without stewards that could report.
     if can_catch_up || facts.running(true)?.iter().any(|view| view.id == id) {
         return usable;
     }
@@ -79,34 +100,36 @@ pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> Asking<Option<I
     Ok(Some(found))
 }
 
-/// Whether a member has the revisions of the cluster `id` up to the end of the backups. That it counts its own data as intact
-/// doesn't show this: it may have relied on a third member, whose volume is gone since.
-fn has_all_of(peer: &PeerVolume, id: &str, stored: Option<i64>) -> bool {
+/// Whether `peer` has the revisions of cluster `id` up to `stored_end`, where the backups end. A report of intact data
+/// doesn't prove that: the peer may itself count on catching up from a third member, whose volume has been lost since.
+fn has_all_of(peer: &PeerVolume, id: &str, stored_end: Option<i64>) -> bool {
     match &peer.contents {
         // An etcd answers only once it has been part of a quorum.
         VolumeContents::Running(cluster) => cluster == id,
         VolumeContents::Intact(cluster) => {
-            cluster == id && stored.is_some_and(|end| peer.reachable_revision >= end)
+            cluster == id && stored_end.is_some_and(|end| peer.reachable_revision >= end)
         }
         _ => false,
     }
 }
 
-/// The cluster of the newest backups, if they have revisions beyond the data.
-fn cluster_ahead<'a>(facts: &Facts, history: &'a StoredHistory) -> Option<&'a str> {
-    let (cluster, end) = history.newest.as_ref()?;
+/// The cluster of the newest backups, if these have revisions that the data can't reach by applying its log.
+fn cluster_ahead<'a>(facts: &Facts, timelines: &'a StoredHistory) -> Option<&'a str> {
+    let (cluster, end) = timelines.newest.as_ref()?;
     (*end > facts.volume.data.reachable_revision()?).then_some(cluster.as_str())
 }
 
-/// What becomes of data of the cluster `id` if the store has a later cluster.
-fn later_cluster(facts: &Facts, history: &StoredHistory, id: &str) -> Option<InheritedData> {
-    let (volume, clusters) = (&facts.volume, &history.clusters);
+/// Checks whether the store has a cluster that came after the data's cluster `id`. Returns `None` if it hasn't,
+/// `Outdated` if the backups may be restored over the data, and `PossiblyReplaced` if a person has to choose.
+fn later_cluster(facts: &Facts, timelines: &StoredHistory, id: &str) -> Option<InheritedData> {
+    let (volume, clusters) = (&facts.volume, &timelines.clusters);
     let stored = clusters.iter().find(|origin| origin.cluster == id);
-    // Where no lineage connects two clusters, as with releases up to 0.2.0, the revision is left: restores raise it.
+    // Releases up to 0.2.0 wrote no lineage, and retention may have deleted the snapshots of `id`. Then the revision is
+    // the only evidence left: a restore raises it, so a cluster with higher revisions may be the successor.
     let is_ahead = |other: &Origin| {
         volume.lineage.cluster() == Some(id)
             && !volume.lineage.replaces(&other.cluster)
-            && cluster_ahead(facts, history) == Some(other.cluster.as_str())
+            && cluster_ahead(facts, timelines) == Some(other.cluster.as_str())
     };
     let is_of_same_etcd = |other: &Origin| {
         volume
@@ -118,7 +141,8 @@ fn later_cluster(facts: &Facts, history: &StoredHistory, id: &str) -> Option<Inh
         Some(stored) => other.replaces(stored),
         None => other.lineage.replaces(id) || (is_ahead(other) && is_of_same_etcd(other)),
     });
-    // Without either, somebody has deleted the records, as people do to choose the data on a volume.
+    // The data is given up only if an earlier Etcd has left it, or if the volume's own record names a successor.
+    // Otherwise somebody has deleted the records, which is how people choose the data on a volume.
     if is_replaced && (volume.earlier_etcd.is_some() || volume.lineage.replaces(id)) {
         return Some(InheritedData::Outdated);
     }
@@ -128,15 +152,16 @@ fn later_cluster(facts: &Facts, history: &StoredHistory, id: &str) -> Option<Inh
             .iter()
             .any(|other| is_ahead(other) && other.etcd.as_ref() == Some(&facts.member.etcd)),
     };
-    (is_replaced || is_doubtful).then_some(InheritedData::Abandoned)
+    (is_replaced || is_doubtful).then_some(InheritedData::PossiblyReplaced)
 }
 
-/// Whether another cluster may be the right one: one on a volume that is unheard or has higher revisions, or
-/// the one that the spec wants to join.
-pub(super) fn may_be_replaced(facts: &Facts, id: &str, notes: &mut Vec<String>) -> Asking<bool> {
+/// Whether another cluster than `id` may be the right one, so that the member has to wait. The other cluster may be on
+/// a volume that hasn't been reported, or on one with higher revisions, or be the cluster that the spec wants to join.
+pub(super) fn may_be_replaced(facts: &Facts, id: &str, notes: &mut Vec<String>) -> NeedsInput<bool> {
     let members = facts.members()?;
+    // Once a member of this Etcd has recorded the cluster, the choice is made, and the other members follow it.
     let is_first_to_start = facts.volume.earlier_etcd.is_some() && !members.records.clusters().contains(id);
-    if is_first_to_start && members.volumes.iter().any(PeerVolume::is_unheard) {
+    if is_first_to_start && members.volumes.iter().any(PeerVolume::is_unknown) {
         notes.push(format!(
             "the volume is of an earlier Etcd, so all members have to report: {}. Start them, if need be without their claims; \
              or, to go on without them, delete identity.json on the volume",
@@ -166,10 +191,11 @@ pub(super) fn may_be_replaced(facts: &Facts, id: &str, notes: &mut Vec<String>) 
     Ok(is_other)
 }
 
-/// Whether the members that have, or may have, entries beyond this member's log are a majority. Then the first election
-/// is left to them: with this member's vote, a leader could be elected that lacks what another member has applied.
+/// Whether this member should leave the first election to the others: the members that have, or may have, entries
+/// beyond its log are a majority. With this member's vote, a leader could be elected that lacks what another member has
+/// applied. Without it, the leader of three members needs the vote of the member with the newest data.
 pub(super) fn yields_election(data_dir: &DataDir, peers: &[PeerVolume]) -> bool {
-    let may_be_ahead = |peer: &&PeerVolume| peer.is_unheard() || peer.applied_index > data_dir.last_log_index;
+    let may_be_ahead = |peer: &&PeerVolume| peer.is_unknown() || peer.applied_index > data_dir.last_log_index;
     let members = peers.len() + 1;
     data_dir.voters == Some(members) && peers.iter().filter(may_be_ahead).count() >= majority(members)
 }
@@ -178,7 +204,7 @@ pub(super) fn yields_election(data_dir: &DataDir, peers: &[PeerVolume]) -> bool 
 mod tests {
     use super::*;
 
-    /// The log ends at 20. The others have applied these indexes, or don't answer.
+    /// This member's log ends at 20. `others` has the applied index of each other member, or `?` if it doesn't answer.
     #[test]
     fn only_the_newest_majority_elects_the_first_leader() {
         let peer = |word: &str| match word.parse() {

@@ -1,17 +1,34 @@
-//! Detects intact data whose Raft log doesn't fit the cluster, because a volume was put back to an earlier
-//! state.
+//! Detects intact data whose Raft log doesn't fit the cluster, because a volume was rolled back to an earlier state.
 //!
-//! Raft can't recover from that: the leader relies on what the member has acknowledged, and etcd panics soon
-//! after each start. The data itself doesn't show it, so its log is compared with the index in the member's
-//! Lease and, after panics, with the other members. Data that lists its member as the only voter is compared with
-//! them at once: it would serve beside them, without a panic.
+//! Raft assumes that a member keeps what it has acknowledged. If the leader remembers more than the member has, etcd
+//! panics soon after each start. If the leader has changed, nothing fails, but a committed entry can disappear
+//! silently. The data itself doesn't show the rollback, so the evidence comes from outside of the volume:
+//!
+//! - The member's Lease has an index that the log must reach.
+//! - If the data lists its member as the only voter, no other member can be ahead of it. This is checked at each start,
+//!   because such an etcd wouldn't panic: it would elect itself, and serve beside the others.
+//! - After repeated panics, the log is compared with the commit index of the running cluster.
+//!
+//! # Invariants
+//!
+//! - A log that is known to lack acknowledged entries is never started.
+//! - The data is given up only if the other voters have a quorum without this member. After panics, it is also kept if
+//!   it has committed entries that they lack.
+//! - A log that is merely behind is no evidence by itself: every member that was down for a while has one.
+//!
+//! # Example
+//!
+//! The Lease of `main-1` says that it had stored index 1027, and the log on its volume ends at 24. If `main-0` and
+//! `main-2` serve, the data is `StaleReplaceable`, and the member rejoins. If `main-2` is down, the data is `Stale`,
+//! and the member refuses to start: entry 1027 may have been committed with `main-2` alone, and a quorum of `main-0`
+//! and `main-1` would lose it.
 
 use api::quorum::majority;
 use etcd_storage::{cluster::Id, schema::MinorVersion, validate::DataDir};
 
 use crate::{
     decision::input::DataState,
-    facts::{Asking, ClusterView, Facts, PeerVolume, Question, StoredIndex},
+    facts::{ClusterView, Facts, NeedsInput, PeerVolume, Question, StoredIndex},
 };
 
 /// After so many panics in a row, each soon after a start, the log is compared with the other members.
@@ -38,8 +55,8 @@ enum LogComparison {
 }
 
 impl LogPosition {
-    /// A cluster never loses committed entries. If the member knows more of them than a quorum of the others,
-    /// their volumes were put back.
+    /// A cluster never loses committed entries. So if this member knows of more than the others have committed, it is
+    /// their volumes that were rolled back.
     fn compare(self) -> LogComparison {
         if self.committed > self.cluster_committed {
             LogComparison::Ahead
@@ -51,34 +68,35 @@ impl LogPosition {
     }
 }
 
-/// Compares the log in an intact data directory with the index in the member's Lease and, after panics, with the other
-/// members. `cluster` is the one that the data belongs to, if it has a quorum and lists the member.
+/// Checks that the log in an intact data directory fits the cluster. Returns `Valid`, `Stale`, `StaleReplaceable` or
+/// `Ahead`. `cluster` is the data's own cluster, if that has a quorum and lists the member.
 pub(super) fn compare_log(
     facts: &Facts,
     data_dir: &DataDir,
     cluster: Option<&ClusterView>,
     notes: &mut Vec<String>,
-) -> Asking<DataState> {
-    let missing = missing_entry(facts, data_dir, cluster)?;
+) -> NeedsInput<DataState> {
+    let missing = evidence_of_lost_entries(facts, data_dir, cluster)?;
     let last = data_dir.last_log_index;
     notes.extend(
         missing
             .iter()
             .map(|evidence| format!("the log on the volume ends at raft index {last}, and {evidence}")),
     );
-    let unaided = if missing.is_some() {
+    // The result if the other members can't confirm the doubt, or can't replace the data.
+    let without_rejoin = if missing.is_some() {
         DataState::Stale
     } else {
         DataState::Valid
     };
-    // Without a doubt about its log, a member starts without waiting for the others.
+    // If nothing casts doubt on its log, the member starts without waiting for the other voters.
     let Some(cluster) = cluster.filter(|_| missing.is_some() || facts.member.panics >= MIN_PANICS) else {
-        return Ok(unaided);
+        return Ok(without_rejoin);
     };
     let others = facts.voters(cluster)?;
     if let Some(note) = &others.missing_quorum {
         notes.push(note.clone());
-        return Ok(unaided);
+        return Ok(without_rejoin);
     }
     let comparison = match (missing, others.commit_index) {
         (Some(_), _) => LogComparison::Behind,
@@ -98,27 +116,33 @@ pub(super) fn compare_log(
         }
         (None, None) => {
             notes.push("the leader doesn't say how much is committed".to_owned());
-            return Ok(unaided);
+            return Ok(without_rejoin);
         }
     };
     Ok(match (comparison, &others.missing_room) {
         (LogComparison::Ahead, _) => DataState::Ahead,
         (LogComparison::Current, _) => DataState::Valid,
         (LogComparison::Behind, None) => DataState::StaleReplaceable,
-        // A full volume makes etcd panic, too.
+        // A rejoin keeps the old data beside the new copy. Besides, a full volume makes etcd panic too.
         (LogComparison::Behind, Some(note)) => {
             notes.push(note.clone());
-            unaided
+            without_rejoin
         }
     })
 }
 
-/// Tells users why the log must have an entry that it lacks.
-fn missing_entry(facts: &Facts, data_dir: &DataDir, cluster: Option<&ClusterView>) -> Asking<Option<String>> {
+/// Looks for proof that the log once had entries beyond its end. Returns the proof as a text for users.
+fn evidence_of_lost_entries(
+    facts: &Facts,
+    data_dir: &DataDir,
+    cluster: Option<&ClusterView>,
+) -> NeedsInput<Option<String>> {
     let is_alone = is_only_voter(data_dir, &facts.member.etcd_version);
+    // Inherited data needs the Leases of the others later, in `outvoted_member`, and they are only read once.
     let of_others = is_alone || facts.has_inherited_data();
     let leases = facts.leases.as_ref().ok_or(Question::Leases { of_others })?;
-    // Nothing is committed without the only voter, so no other member can be ahead of it.
+    // Nothing is committed without the only voter. If another member is ahead, the volume is from an earlier time, such
+    // as before a scale-out.
     if is_alone
         && let Some(index) = highest_index_of_others(facts, cluster)?
         && index > data_dir.last_log_index
@@ -128,20 +152,22 @@ fn missing_entry(facts: &Facts, data_dir: &DataDir, cluster: Option<&ClusterView
              the others have to be gone too"
         )));
     }
-    // If the member has joined again since, its Lease and its record have another ID than the volume.
+    // If the member has rejoined since the volume was current, its Lease and its record have a newer member ID than the
+    // volume. The Lease still counts, because the index is one of the same cluster's log.
     let record = facts.members()?.records.statuses.get(&facts.member.name);
-    let is_of_successor = |stored: &StoredIndex| {
+    let is_after_rejoin = |stored: &StoredIndex| {
         record.is_some_and(|record| record.id.as_ref() == Some(&stored.member_id))
             && facts.volume.data.cluster().as_ref() == Some(&stored.cluster_id)
     };
     let own = leases.get(&facts.member.name);
     let own = own.filter(|stored| {
-        (stored.is_of(data_dir) || is_of_successor(stored)) && stored.index > data_dir.last_log_index
+        (stored.is_of(data_dir) || is_after_rejoin(stored)) && stored.index > data_dir.last_log_index
     });
     Ok(own.map(|stored| format!("this member had stored {} by its Lease", stored.index)))
 }
 
-fn highest_index_of_others(facts: &Facts, cluster: Option<&ClusterView>) -> Asking<Option<u64>> {
+/// The highest Raft index that another member is known to have reached in the data's cluster.
+fn highest_index_of_others(facts: &Facts, cluster: Option<&ClusterView>) -> NeedsInput<Option<u64>> {
     let voters = cluster.map(|cluster| facts.voters(cluster)).transpose()?;
     let indexes = facts
         .members()?
@@ -153,10 +179,11 @@ fn highest_index_of_others(facts: &Facts, cluster: Option<&ClusterView>) -> Aski
         .max())
 }
 
-/// The highest index in the data's cluster that another member's steward or Lease shows or, if it is unheard, its record.
+/// The highest Raft index that `peer` is known to have reached in the data's cluster, according to its Lease and its
+/// report. If it hasn't reported, its record takes the place of the report.
 fn index_of(facts: &Facts, peer: &PeerVolume) -> Option<u64> {
     let id = facts.volume.data.cluster();
-    let on_volume = if peer.is_unheard() {
+    let on_volume = if peer.is_unknown() {
         let record = facts.members.as_ref()?.records.statuses.get(&peer.member);
         record
             .filter(|record| record.cluster_id == id)
@@ -175,8 +202,12 @@ fn index_of(facts: &Facts, peer: &PeerVolume) -> Option<u64> {
     )
 }
 
-/// For inherited data, of which no Lease says how far it should reach: a member whose entries a quorum of older volumes
-/// would discard if this member started too. Of those volumes, the newest ones start, but one fewer than a quorum.
+/// Returns the member with the newest data if starting this member could let older volumes elect a leader without it.
+///
+/// Inherited volumes may have been copied at different moments, and no Lease says how far each should reach. A quorum
+/// of older volumes would elect a leader among themselves, and the newest entries would be lost. So fewer than a quorum
+/// of them may start before the cluster serves. All members rank the older volumes alike, by index and then by name,
+/// and the best ones start. With indexes 10, 20 and 30, the members at 20 and 30 start, and the one at 10 waits.
 pub(super) fn outvoted_member<'a>(facts: &'a Facts, data_dir: &DataDir) -> Option<&'a str> {
     let members = facts.members.as_ref()?;
     let peers = members
@@ -195,13 +226,16 @@ pub(super) fn outvoted_member<'a>(facts: &'a Facts, data_dir: &DataDir) -> Optio
             .get(member)
             .is_some_and(|record| record.id.is_some())
     };
+    // The older volumes that start before this one: they rank higher, or have started already.
     let older =
         peers.filter(|&(index, member)| index < highest && ((index, member) > own || has_started(member)));
     (older.count() + 1 >= majority(data_dir.voters?)).then_some(newest)
 }
 
-/// Whether etcd would start from the data with this member as the only voter. The list of members may lack promotions.
-/// etcd 3.5 and 3.6 have them from raft, while 3.7 goes by the list.
+/// Whether etcd would start on the data with this member as the only voter.
+///
+/// The member list in the database may still show a promoted member as a learner. etcd 3.5 and 3.6 take the voters from
+/// Raft's own state, which `data_dir.voters` includes. etcd 3.7 goes by the list, as is assumed for an unknown version.
 fn is_only_voter(data_dir: &DataDir, etcd_version: &str) -> bool {
     let goes_by_raft = etcd_version
         .parse::<MinorVersion>()
@@ -219,7 +253,8 @@ mod tests {
 
     use super::*;
 
-    /// The data lists member 1 as a voter, and member 2 as a learner.
+    /// The database lists member 1 as a voter, and member 2 as a learner. `own` is this member's ID, and `voters` is 2
+    /// if Raft knows that member 2 was promoted.
     #[test]
     fn a_member_is_not_the_only_voter_beside_a_promoted_one() {
         for (own, voters, etcd_version, expected) in [

@@ -1,4 +1,4 @@
-//! The safety properties of a start, for all combinations of what the volumes, the records, etcd and the store can answer.
+//! Checks the crate's invariants for combinations of what the volumes, the records, etcd and the store can answer.
 
 use std::collections::BTreeMap;
 
@@ -19,15 +19,20 @@ use crate::{
     facts::{Members, OtherVoters, OwnMember, OwnVolume, PeerVolume, StoredHistory},
 };
 
-/// Cluster `b` has replaced `a`, and `c` has replaced `b`. `-` stands for nothing, `?` for no answer, and `!` for damage.
+/// One situation of the member `t1-0`. A letter is a cluster: `b` has replaced `a`, and `c` has replaced `b`. `-`
+/// stands for nothing, `?` for no answer, and `!` for damage. These signs sort before the letters, so `x <= y` means
+/// that `x` is not a later cluster than `y`.
 #[derive(Debug, Clone, Copy)]
 struct World {
+    /// The data on this member's volume.
     own: char,
+    /// The data on the volume of each other member.
     peers: &'static str,
     /// The cluster in the EtcdMembers. Without one, the Etcd is new.
     recorded: char,
-    /// The cluster of the backups. `0`: there is no store.
+    /// The cluster of the backups, or `0` if there is no store.
     stored: char,
+    /// The cluster that answers with a quorum.
     running: char,
     has_foreign_voter: bool,
     others_have_quorum: bool,
@@ -157,7 +162,7 @@ impl World {
         }
     }
 
-    /// Answers each question, and fails if one is asked twice.
+    /// Answers each question until there is a decision. Fails if a question is asked twice.
     fn complete(self, facts: &mut Facts) -> Decision {
         let readable = || {
             (self.stored != '?')
@@ -184,11 +189,11 @@ impl World {
                     .replace(readable().map(|origin| origin.is_some()))
                     .is_none(),
                 Question::History => {
-                    let history = readable().map(|origin| StoredHistory {
+                    let timelines = readable().map(|origin| StoredHistory {
                         clusters: origin.into_iter().collect(),
                         ..StoredHistory::default()
                     });
-                    facts.history.replace(history).is_none()
+                    facts.history.replace(timelines).is_none()
                 }
                 Question::Members => facts.members.replace(self.members()).is_none(),
                 Question::Running { .. } => facts
@@ -229,7 +234,7 @@ impl World {
 }
 
 #[test]
-fn an_abandoned_history_never_starts_by_itself() {
+fn a_replaced_cluster_never_starts_by_itself() {
     for world in World::deciding(&[StartOnData])
         .into_iter()
         .filter(|world| world.running != world.own)
@@ -252,16 +257,16 @@ fn an_abandoned_history_never_starts_by_itself() {
 }
 
 #[test]
-fn data_is_not_given_up_for_the_history_that_it_has_replaced() {
+fn data_is_not_given_up_for_a_cluster_that_it_has_replaced() {
     for world in World::deciding(&[Join, Rejoin, StartAsLearner]) {
         assert!(world.others_have_quorum, "{world:?}");
-        let is_abandoned = world.peers.contains('c') || world.stored == 'c';
-        assert!(world.own <= world.running || is_abandoned, "{world:?}");
+        let is_replaced = world.peers.contains('c') || world.stored == 'c';
+        assert!(world.own <= world.running || is_replaced, "{world:?}");
     }
 }
 
 #[test]
-fn nothing_starts_empty_while_anything_is_unheard_or_has_data() {
+fn nothing_starts_empty_while_anything_is_unknown_or_has_data() {
     for world in World::deciding(&[FormCluster]) {
         let mut sources = world
             .peers
@@ -327,7 +332,7 @@ fn a_healthy_start_depends_neither_on_the_store_nor_on_other_members() {
 }
 
 #[test]
-fn the_newest_history_goes_on() {
+fn the_newest_cluster_goes_on() {
     assert_eq!(
         World {
             own: 'a',
@@ -361,7 +366,7 @@ fn the_newest_history_goes_on() {
 }
 
 #[test]
-fn a_removed_member_joins_again_unless_it_is_on_the_old_side_of_a_move() {
+fn a_removed_member_joins_again_unless_another_etcd_takes_its_place() {
     for (has_foreign_voter, joins_existing, expected) in [
         (false, false, Join),
         (true, true, Join),
@@ -386,6 +391,7 @@ fn a_removed_member_joins_again_unless_it_is_on_the_old_side_of_a_move() {
     }
 }
 
+/// The data is of cluster `a` at revision 10. The store has the clusters in `stored`, and `b` ends at revision `end`.
 #[test]
 fn a_rewind_by_a_release_without_lineages_is_recognized() {
     for (stored, end, expected) in [("ab", 5, Restore), ("b", 1000, Restore), ("b", 5, StartOnData)] {

@@ -1,4 +1,25 @@
-//! A member with intact data: whether that belongs to this Etcd's cluster, and whether its log fits the cluster.
+//! Decides whether a member with intact data may start on it.
+//!
+//! If the data's own cluster answers with a quorum, starting can't make a second cluster. Then it only remains to check
+//! that the member wasn't removed, and that its log is complete. Otherwise the data has to pass these checks in order:
+//!
+//! 1. If the data's cluster has never formed, it may still form ([`founders`]).
+//! 2. The data belongs to this Etcd's cluster ([`check_cluster_identity`]).
+//! 3. The log has all entries that the member has acknowledged ([`compare_log`]).
+//! 4. If the data is inherited, neither another volume nor the store may have better data ([`inherited_data`]).
+//!
+//! # Invariants
+//!
+//! - A lineage outweighs any majority of volumes. After a restore, the old volumes may well be the majority, and
+//!   starting them would bring back a replaced cluster beside its successor.
+//! - A member doesn't give up its data for a cluster that its own has replaced, because it may have the only copy. The
+//!   exception is data whose cluster seems to have been replaced in turn.
+//!
+//! # Example
+//!
+//! Cluster `b` was restored to replace `a`. Later, `main-1` and `main-2` get their old volumes of `a` back, while
+//! `main-0` has `b`. The two are a quorum of `a`, but the lineage in the records says that `b` has replaced `a`. So
+//! their data is `OtherCluster`, and they don't start on it.
 
 use std::collections::BTreeSet;
 
@@ -18,33 +39,35 @@ use super::{
 };
 use crate::{
     decision::input::{DataState, ListedAs, StoredBackups},
-    facts::{Asking, ClusterView, Facts, PeerVolume, VolumeContents},
+    facts::{ClusterView, Facts, NeedsInput, PeerVolume, VolumeContents},
 };
 
-/// `id` is that of the data's cluster.
+/// Classifies the intact data in `data_dir`, whose cluster has the ID `id`. `inherited` says how inherited data
+/// compares with the backups.
 pub(super) fn classify<'a>(
     facts: &'a Facts,
     data_dir: &DataDir,
     id: &str,
     inherited: Option<InheritedData>,
     notes: &mut Vec<String>,
-) -> Asking<Classified<'a>> {
+) -> NeedsInput<Classified<'a>> {
     let found = |data, cluster| Classified::new(own_input(facts, data), cluster);
     let members = facts.members()?;
     let mut recorded = members.records.clusters();
     if recorded.is_empty() {
         recorded.extend(facts.volume.recorded_cluster.clone());
     }
-    let answers = answers(facts, &recorded, inherited.is_some())?;
-    let own: Vec<_> = answers.iter().copied().filter(|view| view.id == id).collect();
-    if !own.is_empty() {
-        let (data, cluster) = in_running_cluster(facts, data_dir, &own, notes)?;
+    let answers = cluster_views(facts, &recorded, inherited.is_some())?;
+    let own_views: Vec<_> = answers.iter().copied().filter(|view| view.id == id).collect();
+    if !own_views.is_empty() {
+        let (data, cluster) = check_in_running_cluster(facts, data_dir, &own_views, notes)?;
         return Ok(found(data, cluster));
     }
+    // Neither a record nor another volume shows that this cluster has formed, so a start would form it.
     if data_dir.has_only_founders && !recorded.contains(id) && !members.have_data_of(id) {
-        let backups = data_to_begin_with(facts, &answers, notes)?;
+        let backups = backups_for_founders(facts, &answers, notes)?;
         if let Some((data, why)) =
-            founders::objection(facts.member.founding_id, data_dir, &members.volumes, backups)
+            founders::check(facts.member.founding_id, data_dir, &members.volumes, backups)
         {
             notes.push(why.to_owned());
             return match data {
@@ -53,18 +76,20 @@ pub(super) fn classify<'a>(
             };
         }
     }
+    // Answers of unrelated or ambiguous clusters prove nothing about this data, so they count as no answer.
     let running = select_cluster(&answers, &recorded).unwrap_or_else(|others| {
         notes.push(others);
         None
     });
-    if let Some(data) = objection(facts, id, inherited, running, &recorded, notes)? {
+    if let Some(data) = check_cluster_identity(facts, id, inherited, running, &recorded, notes)? {
         return Ok(found(data, running));
     }
     let data = compare_log(facts, data_dir, None, notes)?;
     let Some(inherited) = inherited.filter(|_| data == DataState::Valid) else {
         return Ok(found(data, None));
     };
-    if inherited == InheritedData::Uncompared || inherited_data::may_be_replaced(facts, id, notes)? {
+    // No record vouches for inherited data, so it has to be compared with the store and the other volumes.
+    if inherited == InheritedData::StoreUnreadable || inherited_data::may_be_replaced(facts, id, notes)? {
         return Ok(found(DataState::Unconfirmed, None));
     }
     if let Some(newest) = outvoted_member(facts, data_dir) {
@@ -81,29 +106,32 @@ pub(super) fn classify<'a>(
     Ok(found(data, None))
 }
 
-/// The answers of the other members or, if there are none, of foreign ones.
-fn answers<'a>(
+/// The clusters that the other members run. If none of them answers and a cluster is recorded, the foreign voters are
+/// asked for that cluster. `is_needed` applies to that second question.
+fn cluster_views<'a>(
     facts: &'a Facts,
     recorded: &BTreeSet<String>,
     is_needed: bool,
-) -> Asking<Vec<&'a ClusterView>> {
+) -> NeedsInput<Vec<&'a ClusterView>> {
     let running = facts.running(false)?;
     if !running.is_empty() || recorded.is_empty() {
         return Ok(running.iter().collect());
     }
     let mut foreign = accept_foreign(facts.foreign(is_needed)?, recorded, &mut Vec::new());
-    // A move ends with the removal of one side's members, which must not join again unless the spec asks for it.
+    // If the foreign voters have removed this member, they may be taking this Etcd's place. Ignoring their answer keeps
+    // the member from joining again, unless the spec asks for a join.
     foreign.retain(|view| facts.member.intent.joins_existing || view.listed_as != ListedAs::NotListed);
     Ok(foreign)
 }
 
-/// `answers` are those of the data's own cluster. The member counts as removed only if a majority says so.
-fn in_running_cluster<'a>(
+/// Classifies data whose own cluster runs. `answers` are the views of that cluster. The member counts as removed, and
+/// gives up its data, only if a majority of the voters has answered and none of them lists its ID.
+fn check_in_running_cluster<'a>(
     facts: &Facts,
     data_dir: &DataDir,
     answers: &[&'a ClusterView],
     notes: &mut Vec<String>,
-) -> Asking<(DataState, Option<&'a ClusterView>)> {
+) -> NeedsInput<(DataState, Option<&'a ClusterView>)> {
     let own_id = data_dir.member_id.map(|id| id.0);
     let lists_member = |view: &&ClusterView| own_id.is_some_and(|id| view.members.contains_key(&id));
     let is_majority = answers.iter().all(|view| answers.len() >= majority(view.voters));
@@ -116,44 +144,51 @@ fn in_running_cluster<'a>(
     }
 }
 
-/// What rules out an empty cluster.
-fn data_to_begin_with(
+/// Whether there is data that the Etcd should begin with, instead of forming an empty cluster. A restore source, or a
+/// cluster that the spec joins, counts like backups.
+fn backups_for_founders(
     facts: &Facts,
     answers: &[&ClusterView],
     notes: &mut Vec<String>,
-) -> Asking<StoredBackups> {
+) -> NeedsInput<StoredBackups> {
     let intent = facts.member.intent;
     if intent.source.is_some() || intent.joins_existing {
         Ok(StoredBackups::Present)
     } else if answers.is_empty() {
         stored_backups(facts, notes)
     } else {
-        // A cluster that runs is joined, whatever the store has.
+        // Another cluster runs, so the store doesn't matter: the check of the cluster's identity decides.
         Ok(StoredBackups::NoStore)
     }
 }
 
-/// The state of data whose cluster doesn't run, unless that is this Etcd's cluster. A lineage counts for more than any majority.
-fn objection(
+/// Checks that the data's cluster `id`, which doesn't answer, is this Etcd's cluster. Returns `None` if it is, and
+/// otherwise the state of the data. `running` is the other cluster that this Etcd's members run, if any.
+fn check_cluster_identity(
     facts: &Facts,
     id: &str,
     inherited: Option<InheritedData>,
     running: Option<&ClusterView>,
     recorded: &BTreeSet<String>,
     notes: &mut Vec<String>,
-) -> Asking<Option<DataState>> {
+) -> NeedsInput<Option<DataState>> {
     let (members, lineages) = (facts.members()?, facts.lineages_of_members());
-    let own = Lineage::of(id, &lineages);
+    let own_lineage = Lineage::of(id, &lineages);
     let successor = lineages
         .iter()
         .find(|lineage| lineage.replaces(id))
         .and_then(Lineage::cluster);
     notes.extend(successor.map(|successor| format!("cluster {successor} has replaced cluster {id}")));
     let voters = facts.volume.data.intact().and_then(|data_dir| data_dir.voters);
-    // Data that could serve alone heeds even abandoned volumes: their members may have started before they heard of it.
-    let needs_others = voters.is_some_and(|voters| voters > members.volumes.len());
+    // Volumes of a cluster that this one has replaced must not outvote it, so they are treated as outdated. But that
+    // applies only if this data has as many voters as there are wanted members, and so can't serve without a majority.
+    // With fewer voters, as after a restore, it may have a quorum by itself. The members of the replaced cluster may
+    // have started before they learned of the restore, so ignoring them would risk split brain.
+    let has_all_voters = voters.is_some_and(|voters| voters > members.volumes.len());
     let contents = |volume: &PeerVolume| match &volume.contents {
-        VolumeContents::Intact(cluster) if needs_others && own.replaces(cluster) => VolumeContents::Outdated,
+        VolumeContents::Intact(cluster) if has_all_voters && own_lineage.replaces(cluster) => {
+            VolumeContents::Outdated
+        }
         other => other.clone(),
     };
     let volumes: Vec<_> = members.volumes.iter().map(contents).collect();
@@ -166,9 +201,15 @@ fn objection(
         peer_volumes: volumes.iter().collect(),
     };
     let data = match input.decide() {
-        _ if successor.is_some() || inherited == Some(InheritedData::Abandoned) => DataState::OtherCluster,
+        // A replaced cluster isn't started, whatever the records and the majority of the volumes say.
+        _ if successor.is_some() || inherited == Some(InheritedData::PossiblyReplaced) => {
+            DataState::OtherCluster
+        }
         DataOrigin::ThisEtcd => return Ok(None),
-        DataOrigin::OtherCluster if running.is_some_and(|view| own.replaces(&view.id)) => DataState::Ahead,
+        // The others run a cluster that this one has replaced. Joining them would discard the newer data.
+        DataOrigin::OtherCluster if running.is_some_and(|view| own_lineage.replaces(&view.id)) => {
+            DataState::Ahead
+        }
         DataOrigin::OtherCluster => DataState::OtherCluster,
         DataOrigin::Unconfirmed => DataState::Unconfirmed,
     };

@@ -1,6 +1,8 @@
-//! Everything that the decision depends on.
+//! Everything that the decision depends on. [`crate::classify`] reduces the facts to these few values, so that tests
+//! can enumerate their combinations.
 
-/// What the facts amount to. The default says that nothing is known.
+/// The situation of one member. Wherever a state can be unknown, that is its default, so that a state that wasn't
+/// determined is never mistaken for absent data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DecisionInput {
     pub data: DataState,
@@ -23,9 +25,10 @@ pub struct DecisionInput {
 /// What the spec says about where the data comes from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Intent {
-    /// Set with `spec.restoreFrom`.
+    /// `Some` if `spec.restoreFrom` names backups that a new Etcd starts from: its *source*.
     pub source: Option<SourceState>,
-    /// The cluster may run on members that aren't this Etcd's: the spec names them, or etcd has listed them.
+    /// Whether the cluster may run on members that aren't this Etcd's. The steward sets it if the spec has
+    /// `bootstrapWithExistingCluster`. In a [`DecisionInput`], it is also set if etcd has listed foreign voters.
     pub joins_existing: bool,
     /// `spec.backup.startEmptyIfDataLost`.
     pub may_start_empty: bool,
@@ -34,23 +37,23 @@ pub struct Intent {
 /// How far this member has got with `spec.restoreFrom`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceState {
-    /// A recorded cluster means that the source was used, or wasn't needed.
+    /// No restore of the source is unfinished. If a cluster is recorded, the source was used or wasn't needed.
     Configured,
-    /// Its restore has recorded the cluster, and ended before the data was in place.
+    /// A restore of the source has recorded its cluster, but ended before the data was in place. It must be repeated.
     Interrupted,
 }
 
-/// What a recovery from the loss of the quorum, to which a person has consented, wants from this member.
+/// This member's part in a recovery from quorum loss, which stops all members and has one make a new cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecoveryRole {
     /// There is no recovery, or this member has done its part.
     #[default]
     None,
-    /// The member has stopped for one, and the records don't say what has become of it.
+    /// A recovery may be under way, and the records don't say whether it has made a new cluster.
     Unknown,
-    /// Its etcd has to stay stopped.
+    /// The member's etcd has to stay stopped.
     Stop,
-    /// It has to make the new cluster.
+    /// A person has consented, and this member has to make the new cluster.
     Restore,
 }
 
@@ -63,27 +66,29 @@ pub enum DataState {
     Valid,
     /// Intact, but of another cluster than this Etcd's.
     OtherCluster,
-    /// Intact, but another member may have data of another cluster, and each could serve without the other.
+    /// Intact, but starting isn't known to be safe yet: another member or the store may have newer data, or data of
+    /// another cluster.
     Unconfirmed,
     /// The check has found damage.
     Damaged,
-    /// Intact, but from before this Etcd was created. The backups of its cluster are newer, and no other member has
-    /// data from which it could catch up; or they are of a cluster that has replaced its own.
+    /// Intact but inherited, and superseded by the backups. Either they have revisions of its cluster that no member
+    /// has, or they are of a cluster that has replaced it. Such data is treated like damaged data.
     Outdated,
     /// Intact, but the cluster has removed the member. etcd would exit as soon as it learned of that.
     MemberRemoved,
-    /// Intact, but it lacks entries that the member has acknowledged. A quorum of the other members can
-    /// replace it.
+    /// Intact, but the log lacks entries that the member has acknowledged. The other members have a quorum, and the
+    /// volume has room, so the member can get a new copy from them.
     StaleReplaceable,
-    /// It lacks acknowledged entries, and the other members have no quorum, or the volume has no room for new data.
+    /// Like `StaleReplaceable`, but the other members have no quorum, or the volume has no room for a new copy.
     Stale,
-    /// Intact, and it has committed entries that a quorum of the other members has lost, or has replaced their cluster.
+    /// Intact, and newer than what the other members run: it has committed entries that their quorum has lost, or its
+    /// cluster has replaced theirs.
     Ahead,
-    /// Another process uses it.
+    /// Another process uses the data directory.
     Locked,
     /// The volume belongs to another member.
     OtherMember,
-    /// It can't be read.
+    /// The data directory can't be read.
     #[default]
     Unknown,
 }
@@ -91,9 +96,10 @@ pub enum DataState {
 /// Whether this Etcd has ever formed a cluster, by what its members have recorded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClusterFormation {
-    /// No member has recorded a cluster, and every volume is known to be empty.
+    /// No member has recorded a cluster, and every other member has found its volume empty. It has either reported
+    /// that, or recorded its decision to form the first cluster.
     Never,
-    /// No member has recorded a cluster, but a volume has data, or is unheard.
+    /// No member has recorded a cluster, but another member has data, or hasn't reported.
     Unconfirmed,
     /// At least one member has recorded a cluster.
     Formed,
@@ -110,6 +116,7 @@ pub enum ListedAs {
     NoQuorum,
     /// Another cluster answers at the other members' addresses, or more than one.
     OtherCluster,
+    /// The cluster has a quorum, and no entry for this member.
     NotListed,
     /// A voter that has never started.
     UnstartedVoter,
@@ -128,7 +135,7 @@ pub enum PeerData {
     NoneUsable,
     /// At least one has usable data, or runs on it.
     Usable,
-    /// None reports data, and at least one doesn't answer.
+    /// None reports usable data, and at least one hasn't reported, or is just starting its etcd without data.
     #[default]
     Unknown,
 }
@@ -140,7 +147,8 @@ pub enum StoredBackups {
     NoStore,
     Absent,
     Present,
-    /// There are snapshots, but a member that doesn't restore has a newer database than a restore would give.
+    /// There are snapshots, but a member other than the first has a newer database in its damaged data directory.
+    /// A restore would lose those revisions.
     Behind,
     /// The store can't be read.
     #[default]
@@ -150,25 +158,25 @@ pub enum StoredBackups {
 /// This member's position among the wanted ones, by ordinal.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberPosition {
-    /// The only member.
+    /// The only member, and there are no foreign voters.
     Only,
-    /// The first of several, which is the one that restores backups.
+    /// The first of several, or the only one beside foreign voters. No later member restores backups.
     First,
     /// Any other of several.
     #[default]
     Later,
-    /// The last of several, which scaling in removes from the cluster.
+    /// A member that scaling in removes, or that was removed because the members of another Etcd take its place.
     Leaving,
 }
 
-/// Whether this member's configuration lists all members. Only those that it lists are asked for their data.
+/// Whether this member's configuration lists all members. Only the listed members are asked for their data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfiguredMembers {
-    /// Its record names no higher number of members.
+    /// The configuration has at least as many members as this member's record says are wanted.
     Complete,
     /// The Etcd was scaled out, and the new configuration hasn't arrived yet.
     Incomplete,
-    /// Its record can't be read.
+    /// This member's record can't be read.
     #[default]
     Unknown,
 }

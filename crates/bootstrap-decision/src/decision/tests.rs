@@ -1,3 +1,5 @@
+//! Compares [`decide`] with a table of all combinations of its inputs, and checks its invariants for each of them.
+
 mod intent;
 mod table;
 
@@ -39,6 +41,7 @@ fn all_data() -> Vec<DataState> {
     })
 }
 
+/// All combinations without a recovery or an intent, with a complete configuration. Tests vary those fields themselves.
 fn all_inputs() -> Vec<DecisionInput> {
     let formations = values(Never, |formation| match formation {
         Never => Some(ClusterFormation::Unconfirmed),
@@ -73,6 +76,7 @@ fn all_inputs() -> Vec<DecisionInput> {
         Usable => Some(PeerData::Unknown),
         PeerData::Unknown => None,
     });
+    // The values of `bootstrapped_before` and `created_as_learner`.
     let flags = [(false, false), (false, true), (true, false), (true, true)];
     let mut inputs = Vec::new();
     for (&data, &formation) in pairs(&all_data(), &formations) {
@@ -217,7 +221,7 @@ fn restores_only_without_data_and_without_a_running_cluster() {
 }
 
 #[test]
-fn makes_a_new_cluster_only_if_no_silent_member_can_have_data() {
+fn makes_a_new_cluster_only_if_no_unreachable_member_can_have_data() {
     for input in all_inputs() {
         if matches!(decide(&input), FormCluster | Restore)
             && input.position != Only
@@ -231,7 +235,7 @@ fn makes_a_new_cluster_only_if_no_silent_member_can_have_data() {
     }
 }
 
-/// The custodian and druidctl conclude from the reason what a volume has.
+/// The custodian and `druidctl` conclude from the reason for a wait whether the member has data.
 #[test]
 fn reasons_without_data_occur_only_without_data() {
     for (&others_lack_quorum, &input) in pairs(&[false, true], &all_inputs()) {
@@ -241,7 +245,7 @@ fn reasons_without_data_occur_only_without_data() {
         };
         assert!(!others_lack_quorum || decide(&input) != Rejoin, "{input:?}");
         if let Wait(reason) = decide(&input)
-            // It says nothing about the data.
+            // `ScaledIn` says nothing about the data.
             && reason != WaitReason::ScaledIn
         {
             assert_eq!(
@@ -259,7 +263,7 @@ fn respects_existing_data() {
         let decision = decide(&input);
         let respects = match input.data {
             Valid => decision == StartOnData,
-            // It may be the only copy, or another member's.
+            // The data may be the only copy, or another member's.
             Ahead | Stale | OtherMember => matches!(decision, Refuse(_)),
             MemberRemoved => matches!(
                 decision,
@@ -274,7 +278,7 @@ fn respects_existing_data() {
     }
 }
 
-/// Otherwise a member that was removed would be in the cluster again before its pod is deleted.
+/// If a leaving member could join, it would be back in the cluster between its removal and the deletion of its pod.
 #[test]
 fn a_leaving_member_joins_no_cluster() {
     for input in all_inputs() {

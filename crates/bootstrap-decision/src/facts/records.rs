@@ -7,14 +7,14 @@ use snapstore::lineage::Lineage;
 
 use crate::decision::input::{ConfiguredMembers, RecoveryRole};
 
-/// The default stands for records that can't be read.
+/// The records of all members, and the controller's orders for this one. The default means that they can't be read.
 #[derive(Debug, Clone, Default)]
 pub struct Records {
-    /// By the names of the members, this one included.
+    /// The status of each member that has a record, this member included, by member name.
     pub statuses: BTreeMap<String, EtcdMemberStatus>,
     /// Whether no read has failed.
     pub is_readable: bool,
-    /// Whether, moreover, every wanted member has a record.
+    /// Whether no read has failed, and every wanted member has an `EtcdMember`. Never true without Kubernetes.
     pub is_complete: bool,
     /// Whether this member was bootstrapped before.
     pub bootstrapped_before: bool,
@@ -27,7 +27,8 @@ pub struct Records {
 }
 
 impl Records {
-    /// IDs of the clusters that members were last in, without those that a restore has replaced.
+    /// The IDs of the clusters that the members were last in. After a restore, only the restored cluster counts: the
+    /// records of the other members are stale until they have joined it.
     pub fn clusters(&self) -> BTreeSet<String> {
         match EtcdMemberStatus::restored_cluster(self.statuses.values()) {
             Some(restored) => BTreeSet::from([restored.to_owned()]),
@@ -39,7 +40,7 @@ impl Records {
         }
     }
 
-    /// Whether a member has begun to form this Etcd's first cluster.
+    /// Whether the member's last recorded decision was to form a new cluster.
     pub fn is_founder(&self, member: &str) -> bool {
         let bootstrap = self
             .statuses
@@ -74,7 +75,8 @@ pub fn recorded_lineage(status: &EtcdMemberStatus) -> Lineage {
     Lineage::of(cluster, [&Lineage::from(status.lineage.clone()), &made])
 }
 
-/// In a member's status, releases up to 0.2.0 recorded only the clusters that its own restore had replaced.
+/// The lineage according to the member's own restore. Releases up to 0.2.0 wrote no `lineage`, but did record which
+/// clusters a restore had replaced.
 fn lineage_of_restoration(cluster: &str, status: &EtcdMemberStatus) -> Lineage {
     let restoration = status.restoration_of_cluster().into_iter();
     let replaced = restoration.flat_map(|made| &made.replaced_cluster_ids);
@@ -101,6 +103,7 @@ mod tests {
         .clusters()
     }
 
+    /// A member in `cluster`. `restored` has the start time of its last restore, and the cluster that it made.
     fn status(cluster: &str, restored: Option<(i64, &str)>) -> EtcdMemberStatus {
         EtcdMemberStatus {
             cluster_id: Some(cluster.to_owned()).filter(|id| !id.is_empty()),

@@ -1,6 +1,6 @@
-//! How far the member's Raft log was stored at its last heartbeat. The Lease keeps this where the volume
-//! can't lose it: if the log on the volume ends before that index, the volume was put back to an earlier
-//! state, and entries that the member acknowledged are lost.
+//! How far a member's Raft log was stored at its last heartbeat. The index is kept in the member's Lease, so it
+//! survives whatever happens to the volume. If the log on the volume ends before that index, the volume was rolled back
+//! to an earlier state, and has lost entries that the member acknowledged.
 
 use std::{fmt, str::FromStr};
 
@@ -31,7 +31,7 @@ impl StoredIndex {
         (&self.member_id, &self.cluster_id) == (&other.member_id, &other.cluster_id)
     }
 
-    /// Whether the log is the one in a data directory.
+    /// Whether this index refers to the log in `data_dir`: the member ID and the cluster ID both match.
     pub(crate) fn is_of(&self, data_dir: &DataDir) -> bool {
         let (member, cluster) = (data_dir.member_id, data_dir.cluster_id);
         member.is_some_and(|id| id.to_string() == self.member_id)

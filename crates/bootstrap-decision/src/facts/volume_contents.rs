@@ -13,11 +13,11 @@ pub enum VolumeContents {
     /// etcd was started without data, and doesn't answer yet. It may have stored the first members of its cluster.
     Starting,
     Damaged,
-    /// Intact data from before this Etcd was created, whose cluster has newer backups.
+    /// The data is intact but inherited, and the backups are newer. It counts as unusable.
     Outdated,
     /// Intact data of the cluster with this ID, in hexadecimal.
     Intact(String),
-    /// etcd runs on it, in the cluster with this ID.
+    /// etcd runs on the data, in the cluster with this ID.
     Running(String),
 }
 
@@ -30,7 +30,7 @@ impl VolumeContents {
         }
     }
 
-    /// Whether there was no data when its member was last started.
+    /// Whether the volume is empty, or was empty when its etcd was started.
     pub fn was_empty(&self) -> bool {
         matches!(self, Self::Empty | Self::Starting)
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Each input with `intent`, and its decision without it.
+/// Each input with `intent` set, paired with the decision that it gets without the intent.
 fn inputs_with(intent: Intent) -> impl Iterator<Item = (DecisionInput, Decision)> {
     all_inputs()
         .into_iter()

@@ -48,7 +48,7 @@ impl Row {
             && self.created_as_learner.contains(&input.created_as_learner)
     }
 
-    /// The number of combinations that it lists.
+    /// The number of combinations that the row lists.
     pub(super) fn len(&self) -> usize {
         self.data.len()
             * self.listed_as.len()
@@ -61,7 +61,14 @@ impl Row {
     }
 }
 
-/// Takes the inputs in the order of the fields of [`Row`].
+/// Builds the rows. Each has the inputs in the order of the fields of [`Row`]:
+///
+/// ```text
+/// [data] [listed_as]
+///     [formation] [position]
+///     [peer_data] [backups]
+///     [bootstrapped_before] [created_as_learner] => decision;
+/// ```
 macro_rules! table {
     ($(
         [$($data:path),*] [$($listed_as:path),*]
@@ -90,7 +97,7 @@ const OWN_VOLUME: &[DataState] = &[
     StaleReplaceable, Stale, Ahead,
 ];
 
-/// During a recovery, no other input matters.
+/// The decisions during a recovery. Only the role and the state of the data matter.
 #[rustfmt::skip]
 pub(super) const RECOVERY_TABLE: &[(&[RecoveryRole], &[DataState], Decision)] = &[
     (ANY_RECOVERY, &[OtherMember], Refuse(RefusalReason::WrongVolume)),
@@ -101,7 +108,7 @@ pub(super) const RECOVERY_TABLE: &[(&[RecoveryRole], &[DataState], Decision)] = 
     (&[RecoveryRole::Restore], OWN_VOLUME, Recover),
 ];
 
-/// Without a recovery.
+/// The decisions without a recovery. See `table!` for the columns.
 #[rustfmt::skip]
 pub(super) const TABLE: &[Row] = table! {
     // The state of the data directory decides alone.
@@ -137,7 +144,7 @@ pub(super) const TABLE: &[Row] = table! {
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Only, First, Later, Leaving]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
         [false, true] [false, true] => Refuse(RefusalReason::DataAhead);
-    // Scaling in removes the member: it doesn't look for other data than it has.
+    // A leaving member doesn't replace its data.
     [StaleReplaceable, DataState::OtherCluster, MemberRemoved, Damaged, Outdated, Missing]
         [NoQuorum, ListedAs::OtherCluster, NotListed, UnstartedVoter, UnstartedLearner, Started]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Leaving]
@@ -180,7 +187,7 @@ pub(super) const TABLE: &[Row] = table! {
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [First, Later]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
         [false, true] [false, true] => StartAsLearner;
-    // The only member has damaged data: it depends on the backups.
+    // The only member has damaged data: the backups decide.
     [Damaged, Outdated] [NoQuorum, ListedAs::OtherCluster, NotListed, UnstartedVoter, UnstartedLearner, Started]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Only]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [Present]
@@ -193,8 +200,8 @@ pub(super) const TABLE: &[Row] = table! {
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [Only]
         [AllEmpty, NoneUsable, Usable, PeerData::Unknown] [Backups::Unknown]
         [false, true] [false, true] => Wait(WaitReason::StoreUnreachable);
-    // One of several members has damaged data: it depends on the running cluster or, if none has usable data,
-    // on the backups.
+    // One of several members has damaged data: the running cluster decides or, if no member has usable data, the
+    // backups.
     [Damaged, Outdated] [NoQuorum]
         [Never, Formation::Unconfirmed, Formed, Formation::Unknown] [First, Later]
         [Usable, PeerData::Unknown] [NoStore, Absent, Present, Backups::Unknown]
