@@ -1,4 +1,4 @@
-//! The backup owner: it stores what its cluster serves, with the store and the keys that have reached its pod.
+//! The backup owner. It stores what its cluster serves, using the store and the keys that have reached its pod.
 
 use std::rc::Rc;
 
@@ -7,8 +7,8 @@ use serde_json::json;
 use snapstore::{Compression, SnapshotKind, SnapshotName, manifest::SnapshotMetadata, retention};
 
 use crate::{
-    history::time,
     member::Database,
+    state::time,
     store::Restored,
     world::{ETCD, World},
 };
@@ -22,7 +22,7 @@ pub(crate) enum Full {
 }
 
 impl World {
-    /// Returns whether all that was served is stored.
+    /// Stores a delta snapshot, a full one, or both. Returns whether all that was served is stored afterwards.
     pub(crate) fn back_up(&mut self, full: Full) -> bool {
         let (Some(database), Some(access), false) = (self.serving(), self.mounted.access(), self.has_outage)
         else {
@@ -45,7 +45,7 @@ impl World {
                 self.put(name, &database, full);
             }
             Some(_) => {}
-            // The seconds between the end of one chain and the beginning of the next aren't covered.
+            // The time between two chains can't be restored to, unless the cluster has only just been made.
             None => {
                 self.covered_since = self
                     .covered_since
@@ -58,7 +58,7 @@ impl World {
             None => {
                 let name = SnapshotName::full(state.revision, time(self.tick()), Compression::Gzip);
                 self.put(name, &database, full);
-                self.collect();
+                self.apply_retention();
                 if self.mounted == self.spec && self.spec.retention == retention::Policy::default() {
                     self.covered_since.get_or_insert(self.now + 1);
                 }
@@ -74,20 +74,21 @@ impl World {
         true
     }
 
-    /// A snapshot that something is stopped for. It is taken only once the pods have today's spec and Secrets.
-    pub(crate) fn save(&mut self) -> bool {
+    /// Takes a requested full snapshot, as before a hibernation or a rewind. The pods get the current spec and
+    /// Secrets first.
+    pub(crate) fn request_snapshot(&mut self) -> bool {
         self.mounted = self.spec.clone();
         self.back_up(Full::Requested)
     }
 
-    fn collect(&mut self) {
+    fn apply_retention(&mut self) {
         let cluster = self.serving().map(|database| hex_id(database.state.cluster));
         let rules = retention::Rules {
             policy: self.mounted.retention,
             cluster,
             ..retention::Rules::default()
         };
-        self.stores[self.mounted.store.unwrap()].collect(&rules, self.now);
+        self.stores[self.mounted.store.unwrap()].apply_retention(&rules, self.now);
     }
 
     fn put(&mut self, name: SnapshotName, database: &Database, full: Full) {

@@ -1,4 +1,4 @@
-//! Takes the steps of a life. A step that Druid's controllers would refuse or hold up does nothing.
+//! Runs the steps of a life. A step that Druid's controllers would refuse or defer does nothing.
 
 use std::time::Duration;
 
@@ -12,18 +12,19 @@ use testkit::rng::Rng;
 
 use crate::{
     backups::Full,
-    history::time,
-    judge::is_same,
+    invariants::is_same,
     member::{Database, Member, Record, Volume},
+    state::time,
     step::{Life, Point, Retention, Step, Volumes},
     store::Store,
     world::{Seen, Spec, World},
 };
 
-/// How often a steward tries to start its etcd after a step. In the last attempts it no longer leaves the election to others.
+/// How often a steward tries to start its etcd after a step. In the last two attempts, its wait for members with newer
+/// data to elect the first leader has timed out.
 const ATTEMPTS: usize = 5;
 
-/// Returns what was put to the test, or the first violation.
+/// Runs one life. Returns the situations that have occurred, or the first violation of an invariant.
 pub(crate) fn live(life: &Life) -> Result<Vec<Seen>> {
     let spec = Spec {
         store: Some(0),
@@ -39,27 +40,27 @@ pub(crate) fn live(life: &Life) -> Result<Vec<Seen>> {
     world.settle(&mut Rng(0))?;
     world.back_up(Full::IfNeeded);
     for &(step, seed) in &life.steps {
-        let chance = &mut Rng(seed);
+        let rng = &mut Rng(seed);
         world.tick();
         world.take(step)?;
-        // Secrets and snapshots often lag behind.
-        if chance.below(3) > 0 {
+        // Changes of the spec and its Secrets may reach the pods late, and snapshots may lag behind the writes.
+        if rng.below(3) > 0 {
             world.mounted = world.spec.clone();
         }
-        world.settle(chance)?;
+        world.settle(rng)?;
         if world.is_over {
             return Ok(world.seen);
         }
-        if chance.below(4) > 0 {
+        if rng.below(4) > 0 {
             world.back_up(Full::IfNeeded);
         }
-        match chance.below(6) {
-            0 => world.judge_backups()?,
-            1 | 2 => world.judge_a_second(chance)?,
+        match rng.below(6) {
+            0 => world.check_backups()?,
+            1 | 2 => world.check_point_in_time(rng)?,
             _ => {}
         }
     }
-    world.judge_backups()?;
+    world.check_backups()?;
     Ok(world.seen)
 }
 
@@ -87,41 +88,44 @@ impl World {
             Step::ToggleOutage => self.has_outage = !self.has_outage,
             Step::Quota(keys) => self.spec.quota = Some(keys),
             Step::Scale(replicas) => self.scale(replicas),
-            Step::ToggleGuests if self.healthy().is_some() => self.change(|database| database.guests ^= 3),
-            Step::ToggleHibernation if self.guests.is_none() => self.toggle_hibernation(),
+            Step::ToggleForeignVoters if self.healthy().is_some() => {
+                self.change(|database| database.foreign_voters ^= 3);
+            }
+            Step::ToggleHibernation if self.foreign_data.is_none() => self.toggle_hibernation(),
             Step::Rehearse(point) => self.rehearse(point)?,
             Step::Rewind(point) => self.rewind(point)?,
             Step::Recover => self.recover()?,
-            Step::Recreate(volumes) if self.guests.is_none() => self.recreate(volumes),
-            Step::Volumes(volumes) => self.harm(volumes),
+            Step::Recreate(volumes) if self.foreign_data.is_none() => self.recreate(volumes),
+            Step::Volumes(volumes) => self.lose_or_roll_back(volumes),
             Step::CopyVolumes => self
                 .members
                 .iter_mut()
                 .for_each(|member| member.copy = member.volume.clone()),
             Step::Silence(ordinals) => {
                 for (ordinal, member) in self.members.iter_mut().enumerate() {
-                    member.is_silent = ordinals.contains(&ordinal);
+                    member.is_down = ordinals.contains(&ordinal);
                 }
                 self.members
                     .iter_mut()
-                    .filter(|member| member.is_silent)
+                    .filter(|member| member.is_down)
                     .for_each(Member::stop);
             }
-            Step::ToggleGuests | Step::ToggleHibernation | Step::Recreate(_) => {}
+            Step::ToggleForeignVoters | Step::ToggleHibernation | Step::Recreate(_) => {}
         }
         Ok(())
     }
 
-    /// Lets the stewards start their members, in an order of chance.
-    fn settle(&mut self, chance: &mut Rng) -> Result<()> {
-        let (first, stride) = (chance.below(3), 1 + chance.below(2));
+    /// Lets the stewards start their members, in a random order.
+    fn settle(&mut self, rng: &mut Rng) -> Result<()> {
+        let (first, stride) = (rng.below(3), 1 + rng.below(2));
         self.elect()?;
         for turn in 0..ATTEMPTS * self.replicas {
             let ordinal = (first + turn * stride) % self.replicas;
             let member = &self.members[ordinal];
-            if !(member.runs_etcd || member.is_silent || self.hibernates || self.is_over) {
+            if !(member.runs_etcd || member.is_down || self.hibernates || self.is_over) {
                 self.mounted = self.spec.clone();
-                self.start(ordinal, turn / self.replicas + 2 >= ATTEMPTS)?;
+                let is_late_attempt = turn / self.replicas + 2 >= ATTEMPTS;
+                self.start(ordinal, is_late_attempt)?;
                 self.elect()?;
             }
         }
@@ -129,14 +133,14 @@ impl World {
     }
 
     fn elect(&mut self) -> Result<()> {
-        self.judge_leaders()?;
+        self.check_leaders()?;
         if let Some(leader) = self.serving() {
             self.replicate(&leader);
         }
         Ok(())
     }
 
-    /// The spec, for an edit with which the user gives up earlier times.
+    /// Returns the spec for an edit by which the user gives up point-in-time recovery to earlier times.
     fn end_coverage(&mut self) -> &mut Spec {
         self.covered_since = None;
         &mut self.spec
@@ -154,7 +158,7 @@ impl World {
         self.change(|database| database.state = database.state.write(now, added_keys));
     }
 
-    /// The schedule causes two full snapshots meanwhile.
+    /// Lets time pass, in which the schedule causes two full snapshots, and leased keys expire.
     fn wait(&mut self, seconds: i64) {
         self.back_up(Full::IfNeeded);
         for _ in 0..2 {
@@ -168,11 +172,11 @@ impl World {
     }
 
     fn take_snapshots(&mut self, count: usize) -> Result<()> {
-        // After the first one, what has expired by now is gone.
-        self.save();
+        // The first snapshot lets retention delete what has expired anyway. The others must leave the oldest one.
+        self.request_snapshot();
         let oldest = self.store().and_then(Store::oldest);
         for _ in 0..count {
-            self.save();
+            self.request_snapshot();
         }
         ensure!(
             self.store().and_then(Store::oldest) == oldest,
@@ -200,9 +204,10 @@ impl World {
         self.replicas = replicas;
     }
 
+    /// Wakes the Etcd up, or hibernates it. A serving cluster with a store hibernates only after a snapshot.
     fn toggle_hibernation(&mut self) {
-        self.hibernates =
-            !self.hibernates && (self.spec.store.is_none() || self.serving().is_none() || self.save());
+        self.hibernates = !self.hibernates
+            && (self.spec.store.is_none() || self.serving().is_none() || self.request_snapshot());
         if self.hibernates {
             self.members.iter_mut().for_each(Member::stop);
         }
@@ -245,7 +250,7 @@ impl World {
         if let Some((rules, shown)) = self.rehearsed.take()
             && self.healthy().is_some()
             && self.may_make_cluster()
-            && self.save()
+            && self.request_snapshot()
             && let Ok((_, restored)) = self.store().unwrap().restore(&rules, &self.spec.keys)?
         {
             ensure!(
@@ -276,6 +281,7 @@ impl World {
         Ok(())
     }
 
+    /// Whether Druid allows a rewind or a recovery. Foreign voters forbid both.
     fn may_make_cluster(&self) -> bool {
         let etcd = Etcd::new(
             "main",
@@ -291,10 +297,10 @@ impl World {
             member.stop();
             member.record = Record::default();
         }
-        self.harm(volumes);
+        self.lose_or_roll_back(volumes);
     }
 
-    fn harm(&mut self, volumes: Volumes) {
+    fn lose_or_roll_back(&mut self, volumes: Volumes) {
         let (Volumes::Lost(ordinals) | Volumes::PutBack(ordinals)) = volumes;
         for &ordinal in ordinals {
             let member = &mut self.members[ordinal];

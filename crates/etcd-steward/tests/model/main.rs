@@ -1,15 +1,17 @@
-//! A model of the lives of an Etcd. A seed chooses steps, Druid's own restore plan, retention, comparison of keys and start-up
-//! decision answer them, and the result is compared with what the user is owed. See e2e/README.md.
+//! A randomized model test of an Etcd's data. A seed generates a *life*: a sequence of steps such as writes, lost
+//! volumes, outages and rewinds. Druid's real restore plan, retention, comparison of keys and start-up decision react
+//! to each step. Raft, the storage engine, the backup owner and the controllers are modelled. A life fails if it breaks
+//! one of the rules in [`invariants`]. See `e2e/README.md`.
 
 #![allow(clippy::unwrap_used, reason = "in a test that is how an error is shown")]
 
 mod backups;
-mod history;
-mod judge;
+mod invariants;
 mod life;
 mod member;
 mod raft;
 mod startup;
+mod state;
 mod step;
 mod store;
 mod world;
@@ -20,9 +22,9 @@ use testkit::machine::setting;
 
 use self::{life::live, step::Life, world::Seen};
 
-/// Lives `MODEL_LIVES` lives with the seeds from `MODEL_SEED` on.
+/// Runs `MODEL_LIVES` lives, with the seeds from `MODEL_SEED` on.
 #[test]
-fn each_life_gives_what_the_user_is_owed() {
+fn each_life_keeps_the_invariants() {
     let (lives, first) = (
         setting("MODEL_LIVES", 1000).unwrap(),
         setting("MODEL_SEED", 1).unwrap(),
@@ -53,12 +55,12 @@ fn each_life_gives_what_the_user_is_owed() {
     );
 }
 
-/// A violation without its details.
+/// The message of a violation up to its first colon, by which violations are grouped.
 fn kind(violation: &anyhow::Error) -> String {
     violation.to_string().split(':').take(1).collect()
 }
 
-/// Leaves out each step without which the life still ends in a violation.
+/// Shortens a failing life: removes steps, one at a time, as long as it still fails.
 fn shrink(life: Life) -> Life {
     let without = |at| {
         let mut shorter = life.clone();

@@ -1,4 +1,4 @@
-//! A member: its volume, and what Kubernetes has recorded of it.
+//! A member: its volume, and what Kubernetes has recorded about it.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -8,7 +8,7 @@ use etcd_steward::etcd::hex_id;
 use etcd_storage::{auth::AuthState, cluster::Id, schema::StoredMember, validate::DataDir};
 use snapstore::lineage::Lineage;
 
-use crate::history::State;
+use crate::state::State;
 
 pub(crate) fn name(ordinal: usize) -> String {
     format!("main-{ordinal}")
@@ -22,7 +22,7 @@ pub(crate) struct Database {
     /// The IDs of the Etcd's own voters, by ordinal.
     pub(crate) voters: BTreeMap<usize, u64>,
     /// The number of foreign voters.
-    pub(crate) guests: usize,
+    pub(crate) foreign_voters: usize,
     pub(crate) index: u64,
 }
 
@@ -37,10 +37,12 @@ pub(crate) struct Volume {
 #[derive(Default)]
 pub(crate) struct Member {
     pub(crate) volume: Volume,
+    /// An earlier state of the volume, to which a step can roll it back.
     pub(crate) copy: Volume,
-    pub(crate) is_silent: bool,
+    /// Whether the pod is down: neither etcd nor the steward runs.
+    pub(crate) is_down: bool,
     pub(crate) runs_etcd: bool,
-    /// What its steward tells the others.
+    /// What the member's steward reports to the other members.
     pub(crate) contents: VolumeContents,
     pub(crate) record: Record,
 }
@@ -80,7 +82,7 @@ impl Member {
         let (record, cluster) = (&mut self.record, hex_id(leader.state.cluster));
         record.stored_index = format!("{}:{cluster}:{}", hex_id(self.volume.member_id), leader.index);
         record.status.raft_applied_index = Some(leader.index.cast_signed());
-        record.status.foreign_voters = vec![ForeignVoter::default(); leader.guests];
+        record.status.foreign_voters = vec![ForeignVoter::default(); leader.foreign_voters];
         record.joins_as_learner = false;
         self.contents = VolumeContents::Running(cluster);
         self.volume.database = Some(leader.clone());
@@ -96,7 +98,7 @@ impl Member {
             };
         };
         let own = database.voters.iter().map(|(&ordinal, &id)| (id, name(ordinal)));
-        let voters = own.chain((0..database.guests).map(|ordinal| (0, format!("guest-{ordinal}"))));
+        let voters = own.chain((0..database.foreign_voters).map(|ordinal| (0, format!("guest-{ordinal}"))));
         let members: Vec<_> = voters
             .map(|(id, name)| StoredMember {
                 id,

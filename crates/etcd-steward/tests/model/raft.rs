@@ -1,4 +1,4 @@
-//! As much of Raft as start-ups depend on: who has a quorum, and that followers catch up.
+//! The part of Raft that start-up decisions depend on: who has a quorum, and that followers catch up.
 
 use api::quorum::majority;
 
@@ -8,16 +8,16 @@ use crate::{
 };
 
 impl World {
-    /// The data of each leader. There must never be two.
+    /// The data of the leader of each cluster that has a quorum. Two leaders mean split brain.
     pub(crate) fn leaders(&self) -> Vec<&Database> {
         let mut leaders: Vec<_> = self
             .wanted()
             .iter()
             .filter_map(Member::running)
-            .chain(&self.guests)
+            .chain(&self.foreign_data)
             .collect();
         leaders.retain(|candidate| {
-            self.votes_for(candidate) >= majority(candidate.voters.len() + candidate.guests)
+            self.votes_for(candidate) >= majority(candidate.voters.len() + candidate.foreign_voters)
         });
         leaders.sort_by_key(|leader| (leader.state.cluster, std::cmp::Reverse(leader.index)));
         leaders.dedup_by_key(|leader| leader.state.cluster);
@@ -32,7 +32,7 @@ impl World {
             .cloned()
     }
 
-    /// The data, if each member serves it.
+    /// The data that is served, if all wanted members serve it.
     pub(crate) fn healthy(&self) -> Option<Database> {
         self.serving()
             .filter(|leader| self.followers(leader).count() == self.replicas)
@@ -43,7 +43,7 @@ impl World {
         (0..self.replicas).filter(move |ordinal| {
             let member = &self.members[*ordinal];
             leader.voters.get(ordinal) == Some(&member.volume.member_id)
-                && member.running().is_some_and(|own| is_behind(own, leader))
+                && member.running().is_some_and(|own| would_vote_for(own, leader))
         })
     }
 
@@ -52,6 +52,7 @@ impl World {
         self.replicate(&database);
     }
 
+    /// Brings the leader's followers up to date, and stops every other running member.
     pub(crate) fn replicate(&mut self, leader: &Database) {
         let followers: Vec<_> = self.followers(leader).collect();
         for (ordinal, member) in self.members.iter_mut().enumerate() {
@@ -62,15 +63,19 @@ impl World {
                 member.stop();
             }
         }
-        self.guests = (leader.guests > 0).then(|| leader.clone());
+        self.foreign_data = (leader.foreign_voters > 0).then(|| leader.clone());
     }
 
     fn votes_for(&self, candidate: &Database) -> usize {
-        let guests = self.guests.as_ref().filter(|guests| is_behind(guests, candidate));
-        self.followers(candidate).count() + guests.map_or(0, |_| candidate.guests)
+        let foreign = self
+            .foreign_data
+            .as_ref()
+            .filter(|foreign| would_vote_for(foreign, candidate));
+        self.followers(candidate).count() + foreign.map_or(0, |_| candidate.foreign_voters)
     }
 }
 
-fn is_behind(own: &Database, leader: &Database) -> bool {
+/// Raft's election rule: a member votes only for a candidate of its cluster whose log is at least as long.
+fn would_vote_for(own: &Database, leader: &Database) -> bool {
     own.state.cluster == leader.state.cluster && own.index <= leader.index
 }

@@ -1,4 +1,4 @@
-//! Answers the questions of Druid's start-up decision, and does what it decides.
+//! Stands in for the steward: answers the questions of Druid's start-up decision, and carries the decision out.
 
 use std::rc::Rc;
 
@@ -20,8 +20,8 @@ use serde_json::json;
 use snapstore::lineage::Lineage;
 
 use crate::{
-    history::{State, time},
     member::{Database, name},
+    state::{State, time},
     store::{Restored, Store},
     world::{ETCD, Seen, World},
 };
@@ -39,7 +39,7 @@ impl World {
             Decision::Restore => {
                 let rules = self.rules(Purpose::Restore, Replaces::LostData);
                 if let Ok((_, restored)) = self.store().unwrap().restore(&rules, &self.spec.keys)? {
-                    self.judge_automatic_restore(&restored)?;
+                    self.check_automatic_restore(&restored)?;
                     self.make_cluster(ordinal, &restored, &facts);
                     self.seen.push(Seen::Restore);
                 }
@@ -50,10 +50,10 @@ impl World {
         Ok(())
     }
 
-    /// Stops all members that can be reached, and has the first of them make a cluster, as a task with consent does.
+    /// Stops all members that are up, and has the first of them make a new cluster, as a rewind or a recovery does.
     pub(crate) fn replace_cluster(&mut self, restored: &Restored) {
         let reached: Vec<_> = (0..self.replicas)
-            .filter(|ordinal| !self.members[*ordinal].is_silent)
+            .filter(|ordinal| !self.members[*ordinal].is_down)
             .collect();
         for &ordinal in &reached {
             self.members[ordinal].stop();
@@ -66,7 +66,7 @@ impl World {
     }
 
     fn form(&mut self) -> Result<()> {
-        self.judge_empty_start()?;
+        self.check_empty_start()?;
         let time = self.tick();
         let database = Database {
             state: Rc::new(State {
@@ -77,7 +77,7 @@ impl World {
             }),
             auth: AuthState::INITIAL,
             voters: (0..self.replicas).zip(1..).collect(),
-            guests: 0,
+            foreign_voters: 0,
             index: 1,
         };
         for ordinal in 0..self.replicas {
@@ -104,7 +104,7 @@ impl World {
             }),
             auth: restored.auth,
             voters: [(ordinal, id)].into(),
-            guests: 0,
+            foreign_voters: 0,
             index: 1,
         };
         let lineage = Lineage::succeeding(&hex_id(id), &facts.lineages());
@@ -135,6 +135,7 @@ impl World {
         member.start(&self.uid, lineage);
     }
 
+    /// Runs the real decision for one member, and publishes the member's report about its volume.
     fn decide(&mut self, ordinal: usize, recovery: RecoveryRole, has_yielded: bool) -> (Decision, Facts) {
         let status = &self.members[ordinal].record.status;
         let mut facts = Facts {
@@ -165,7 +166,7 @@ impl World {
         let store = || self.store().filter(|_| !self.has_outage).ok_or_else(String::new);
         match question {
             Question::HasBackups => facts.has_backups = Some(store().map(|store| !store.is_empty())),
-            Question::History => facts.history = Some(store().map(|store| self.stored_history(store))),
+            Question::History => facts.history = Some(store().map(|store| self.stored_timelines(store))),
             Question::Members => facts.members = Some(self.others(asker, recovery)),
             Question::Running { .. } => {
                 let leaders = self.leaders();
@@ -175,7 +176,10 @@ impl World {
                 facts.running = Some(views.collect());
             }
             Question::Foreign { .. } => {
-                let leader = self.leaders().into_iter().find(|leader| leader.guests > 0);
+                let leader = self
+                    .leaders()
+                    .into_iter()
+                    .find(|leader| leader.foreign_voters > 0);
                 facts.foreign = Some(vec![
                     leader
                         .map(|leader| view(leader, asker, false))
@@ -203,7 +207,7 @@ impl World {
         }
     }
 
-    fn stored_history(&self, store: &Store) -> StoredHistory {
+    fn stored_timelines(&self, store: &Store) -> StoredHistory {
         let plan = store
             .plan(&Rules::newest(Purpose::Survey, Some(&self.uid)), &[])
             .ok();
@@ -222,7 +226,7 @@ impl World {
                 contents: member.contents.clone(),
                 ..PeerVolume::default()
             };
-            match member.volume.database.as_ref().filter(|_| !report.is_unheard()) {
+            match member.volume.database.as_ref().filter(|_| !report.is_unknown()) {
                 Some(database) => PeerVolume {
                     applied_index: database.index,
                     revision: database.state.revision,
@@ -263,7 +267,7 @@ fn view(leader: &Database, asker: usize, is_from_wanted_member: bool) -> Cluster
             ListedAs::NotListed
         },
         members: leader.voters.values().map(|id| (*id, String::new())).collect(),
-        voters: leader.voters.len() + leader.guests,
+        voters: leader.voters.len() + leader.foreign_voters,
         ..ClusterView::default()
     }
 }

@@ -7,7 +7,7 @@ use testkit::rng::Rng;
 #[derive(Debug, Clone)]
 pub(crate) struct Life {
     pub(crate) replicas: usize,
-    /// Each step with the seed of what chance decides after it, so that leaving one out doesn't change the others.
+    /// Each step has its own seed for the random choices after it, so that removing one step doesn't change the others.
     pub(crate) steps: Vec<(Step, u64)>,
 }
 
@@ -20,7 +20,7 @@ pub(crate) enum Step {
     Lease,
     AddUser,
     EnableAuth,
-    /// So many full snapshots that the schedule doesn't cause.
+    /// Takes this number of unscheduled full snapshots.
     Snapshots(usize),
     WaitHours(i64),
     Retention(Retention),
@@ -30,22 +30,23 @@ pub(crate) enum Step {
     Store(Option<usize>),
     /// The store fails, or works again.
     ToggleOutage,
-    /// In keys.
+    /// Sets the quota, as a number of keys.
     Quota(u64),
     Scale(usize),
     /// Three voters of another Etcd join, or leave again.
-    ToggleGuests,
+    ToggleForeignVoters,
     /// The Etcd hibernates, or wakes up.
     ToggleHibernation,
     /// Rehearses a rewind, for the next [`Step::Rewind`].
     Rehearse(Point),
-    /// Consents to the last rehearsal, or else to one of this point.
+    /// Carries out the last rehearsed rewind. If there is none, rehearses one to this point first.
     Rewind(Point),
     /// A person restores the backups of a cluster that is down.
     Recover,
-    /// The Etcd is deleted and created again, and meanwhile this happens to its volumes.
+    /// The Etcd is deleted and created again. In between, its volumes are lost or rolled back.
     Recreate(Volumes),
     Volumes(Volumes),
+    /// Copies all volumes, for a later [`Volumes::PutBack`].
     CopyVolumes,
     /// These members are down, and the others aren't.
     Silence(Ordinals),
@@ -54,7 +55,7 @@ pub(crate) enum Step {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Volumes {
     Lost(Ordinals),
-    /// They are as at the last [`Step::CopyVolumes`].
+    /// These volumes are rolled back to the last [`Step::CopyVolumes`].
     PutBack(Ordinals),
 }
 
@@ -66,7 +67,7 @@ pub(crate) enum Retention {
     Exponential,
 }
 
-/// A state that was served so many changes ago.
+/// The target of a rewind, named by its revision or its time. The number says how many states ago it was served.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Point {
     Revision(usize),
@@ -78,7 +79,7 @@ impl Life {
         // The generator needs a seed with high bits.
         let rng = &mut Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let replicas = one_of(rng, &[1, 3]);
-        // Features meet more often in a life that has only a few of them.
+        // Each life draws from only a few kinds of steps, and writes. That makes those kinds interact more often.
         let kinds: Vec<_> = (0..7).map(|_| rng.below(KINDS)).chain([0]).collect();
         let mut steps = vec![(Step::Write, rng.next_u64()), (Step::CopyVolumes, rng.next_u64())];
         for _ in 0..8 + rng.below(12) {
@@ -120,7 +121,7 @@ fn step(kind: usize, rng: &mut Rng) -> Step {
         8 => Step::ToggleOutage,
         9 => Step::Quota(one_of(rng, &[1, 3, 100])),
         10 => Step::Scale(one_of(rng, &[1, 3])),
-        11 => Step::ToggleGuests,
+        11 => Step::ToggleForeignVoters,
         12 => Step::ToggleHibernation,
         13 | 14 => one_of(
             rng,

@@ -1,4 +1,4 @@
-//! A store with real names and manifests, whose snapshots hold states of the model.
+//! A store with real names and manifests. Its snapshots contain states of the model instead of data.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -12,17 +12,17 @@ use snapstore::{
     retention::{self, Action, Manifests},
 };
 
-use crate::history::{State, time};
+use crate::state::{State, time};
 
 #[derive(Default)]
 pub(crate) struct Store {
     snapshots: BTreeMap<SnapshotName, Snapshot>,
-    /// By cluster. Retention doesn't change this.
-    pub(crate) reached: BTreeMap<u64, Reach>,
+    /// What each cluster has ever stored, by cluster ID. Retention doesn't change this.
+    pub(crate) timelines: BTreeMap<u64, Timeline>,
 }
 
-/// When a cluster has stored its first and its last snapshot, and what that has.
-pub(crate) struct Reach {
+/// When a cluster has stored its first and its last snapshot, and the state in the last one.
+pub(crate) struct Timeline {
     pub(crate) since: i64,
     pub(crate) until: i64,
     pub(crate) last: Rc<State>,
@@ -34,7 +34,7 @@ struct Snapshot {
     last: Rc<State>,
 }
 
-/// What the storage engine makes of a plan.
+/// The result of a restore.
 #[derive(Debug, Clone)]
 pub(crate) struct Restored {
     pub(crate) state: Rc<State>,
@@ -65,10 +65,13 @@ impl Store {
         last: &Rc<State>,
         now: i64,
     ) {
-        let since = self.reached.get(&last.cluster).map_or(now, |reach| reach.since);
-        self.reached.insert(
+        let since = self
+            .timelines
+            .get(&last.cluster)
+            .map_or(now, |timeline| timeline.since);
+        self.timelines.insert(
             last.cluster,
-            Reach {
+            Timeline {
                 since,
                 until: now,
                 last: Rc::clone(last),
@@ -106,8 +109,8 @@ impl Store {
         );
     }
 
-    /// Deletes what Druid's retention gives up.
-    pub(crate) fn collect(&mut self, rules: &retention::Rules, now: i64) {
+    /// Deletes the snapshots that Druid's retention doesn't retain.
+    pub(crate) fn apply_retention(&mut self, rules: &retention::Rules, now: i64) {
         let (listing, mut manifests) = (self.listing(), Manifests::default());
         for (name, snapshot) in &self.snapshots {
             manifests.insert(name.clone(), &snapshot.manifest.metadata);
@@ -119,14 +122,14 @@ impl Store {
         }
     }
 
-    /// Druid's plan, for a reader with these keys.
+    /// Druid's restore plan, for a reader that has these encryption keys.
     pub(crate) fn plan(&self, rules: &Rules, keys: &[String]) -> Result<Plan, Refusal> {
         restore::plan(self.listing(), rules, keys, |stored| {
             ReadManifest::Unsigned(self.snapshots[&stored.name].manifest.clone())
         })
     }
 
-    /// Plans, runs and checks a restore. The inner error is a refusal, the outer one a violation.
+    /// Plans, runs and checks a restore. The inner error is a refusal by Druid, the outer one a violated invariant.
     pub(crate) fn restore(&self, rules: &Rules, keys: &[String]) -> Result<Result<(Plan, Restored)>> {
         let plan = match self.plan(rules, keys) {
             Ok(plan) => plan,
@@ -162,6 +165,7 @@ impl Store {
     }
 }
 
+/// Finds the plan's target among `last` and the states before it, and applies Druid's checks of restored data.
 fn finish(plan: Plan, last: &Rc<State>, rules: &Rules) -> Result<(Plan, Restored)> {
     let state = last.history().find(|state| match plan.target {
         RestoreTarget::Latest => true,

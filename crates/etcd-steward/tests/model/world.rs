@@ -1,4 +1,4 @@
-//! All that exists in a life.
+//! The whole state of the model: the Etcd, its members and stores, and what really happened.
 
 use std::rc::Rc;
 
@@ -10,8 +10,8 @@ use etcd_backup::restore::{Credentials, Destination, Purpose, Replaces, Rules};
 use snapstore::retention::Policy;
 
 use crate::{
-    history::State,
     member::{Database, Member},
+    state::State,
     store::{Restored, Store},
 };
 
@@ -19,7 +19,7 @@ pub(crate) const ETCD: &str = "model/main";
 
 #[derive(Default)]
 pub(crate) struct World {
-    /// In seconds.
+    /// The model's clock, in seconds.
     pub(crate) now: i64,
     pub(crate) uid: String,
     pub(crate) replicas: usize,
@@ -28,20 +28,21 @@ pub(crate) struct World {
     /// The spec and its Secrets as far as they have reached the pods.
     pub(crate) mounted: Spec,
     pub(crate) members: [Member; 3],
-    /// The data of foreign voters, which never fail.
-    pub(crate) guests: Option<Database>,
+    /// The data of the foreign voters, if there are any. They never fail.
+    pub(crate) foreign_data: Option<Database>,
     pub(crate) stores: [Store; 2],
+    /// Whether the store can't be reached.
     pub(crate) has_outage: bool,
     pub(crate) leased_keys: i64,
-    /// What the backup owner has recorded.
+    /// The chain that the backup owner has recorded, and the state that restoring it should give.
     pub(crate) chain: Option<(ChainIdentity, Restored)>,
-    /// The rules that a consent names, and what their rehearsal has shown.
+    /// The rules of the last rehearsed rewind, which a consent pins, and the state that the rehearsal has shown.
     pub(crate) rehearsed: Option<(Rules, Restored)>,
-    /// Each state that clients have seen, in their order. Druid never sees this.
+    /// Each state that clients have seen, in order. The invariants are checked against this, and Druid never sees it.
     pub(crate) served: Vec<Rc<State>>,
-    /// Since when each second is owed, as far as the default retention reaches.
+    /// The time from which a point-in-time recovery must succeed, as far back as the default retention reaches.
     pub(crate) covered_since: Option<i64>,
-    /// Set when all traces of the newest data are gone. Nothing is owed after that.
+    /// Set when all traces of the newest data are gone. No program could know of that data, so the life ends.
     pub(crate) is_over: bool,
     pub(crate) seen: Vec<Seen>,
 }
@@ -55,12 +56,12 @@ pub(crate) struct Spec {
     pub(crate) has_password: bool,
 }
 
-/// What has to happen now and then, or the model would pass without a test.
+/// Situations that must occur in a full run. Otherwise the model could pass without ever checking an invariant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Seen {
     Ready,
     Proof,
-    OwedSecond,
+    GuaranteedSecond,
     Restore,
     Rewind,
     Recovery,
@@ -71,7 +72,7 @@ impl Seen {
     pub(crate) const ALL: [Self; 7] = [
         Self::Ready,
         Self::Proof,
-        Self::OwedSecond,
+        Self::GuaranteedSecond,
         Self::Restore,
         Self::Rewind,
         Self::Recovery,
@@ -100,7 +101,7 @@ impl Spec {
 }
 
 impl World {
-    /// Lets a moment pass. Nothing else has that time, so it serves as an ID too.
+    /// Advances the clock. The returned time is unique, so it also serves as an ID.
     pub(crate) fn tick(&mut self) -> i64 {
         self.now += 3;
         self.now
@@ -114,7 +115,7 @@ impl World {
         Some(&self.stores[self.spec.store?])
     }
 
-    /// The rules by which today's spec has its newest state restored.
+    /// The rules for restoring the newest state with the current spec.
     pub(crate) fn rules(&self, purpose: Purpose, replaces: Replaces) -> Rules {
         let credentials = if self.spec.has_password {
             Credentials::Password

@@ -1,9 +1,11 @@
-//! The states that clients have seen. Each knows the one before it, so histories share their beginning.
+//! The states of the keys that clients have seen. Each state points to the one before it. If a cluster goes on from an
+//! earlier state, as on old volumes, the states form a tree.
 
 use std::{fmt, iter, rc::Rc};
 
 use jiff::Timestamp;
 
+/// The timestamp of a second on the model's clock.
 pub(crate) fn time(second: i64) -> Timestamp {
     Timestamp::from_second(1_800_000_000 + second).unwrap()
 }
@@ -14,8 +16,9 @@ pub(crate) struct State {
     pub(crate) cluster: u64,
     pub(crate) revision: i64,
     pub(crate) time: i64,
-    /// Stands for all keys and values. A restore keeps it.
+    /// Stands for all keys and values: states with the same data have the same number. A restore keeps it.
     pub(crate) content: i64,
+    /// The number of keys.
     pub(crate) keys: i64,
     /// `None` in the first state of a cluster.
     pub(crate) previous: Option<Rc<Self>>,
@@ -38,6 +41,7 @@ impl State {
         iter::successors(Some(self), |state| state.previous.as_ref())
     }
 
+    /// Whether `other` is this state, or one from which this state was reached by writes.
     pub(crate) fn includes(self: &Rc<Self>, other: &Rc<Self>) -> bool {
         self.history().any(|state| Rc::ptr_eq(state, other))
     }

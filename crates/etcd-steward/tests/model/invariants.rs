@@ -1,4 +1,5 @@
-//! What the user is owed. These rules go by what really happened, and use none of Druid's code. A later cluster has a higher ID.
+//! The invariants that every life must keep. They are judged by what really happened, which Druid doesn't see. A later
+//! cluster has a higher ID, so the cluster ID and the revision together order all states.
 
 use std::rc::Rc;
 
@@ -8,7 +9,7 @@ use etcd_steward::etcd::hex_id;
 use testkit::rng::Rng;
 
 use crate::{
-    history::{State, time},
+    state::{State, time},
     store::Restored,
     world::{Seen, World},
 };
@@ -16,8 +17,9 @@ use crate::{
 const DAY: i64 = 24 * 3600;
 
 impl World {
-    /// Never two histories: neither at one time, nor an older one while anything shows a newer one.
-    pub(crate) fn judge_leaders(&mut self) -> Result<()> {
+    /// No split brain: at most one cluster has a leader. And no silent rollback: older data serves only if no volume
+    /// and no store has anything newer. Also records the state that is served.
+    pub(crate) fn check_leaders(&mut self) -> Result<()> {
         let leaders: Vec<_> = self
             .leaders()
             .into_iter()
@@ -45,8 +47,8 @@ impl World {
         Ok(())
     }
 
-    /// Never empty unasked.
-    pub(crate) fn judge_empty_start(&mut self) -> Result<()> {
+    /// An empty cluster is formed only if no volume and no store has data, and no member is recorded as having run.
+    pub(crate) fn check_empty_start(&mut self) -> Result<()> {
         let data = self.on_volumes().chain(self.newest_stored()).next();
         let has_run = self
             .wanted()
@@ -60,8 +62,8 @@ impl World {
         Ok(())
     }
 
-    /// Without consent, nothing newer is given up.
-    pub(crate) fn judge_automatic_restore(&mut self, Restored { state, .. }: &Restored) -> Result<()> {
+    /// A restore without a person's consent never gives up newer data on a volume or in the store.
+    pub(crate) fn check_automatic_restore(&mut self, Restored { state, .. }: &Restored) -> Result<()> {
         let newer = self
             .on_volumes()
             .chain(self.newest_stored())
@@ -74,8 +76,9 @@ impl World {
         Ok(())
     }
 
-    /// Backups that are ready or proven give what the owner has recorded: to this Etcd, and to one that is created again.
-    pub(crate) fn judge_backups(&mut self) -> Result<()> {
+    /// Backups that are ready or proven restore to the state that the backup owner has recorded, both for this Etcd and
+    /// for one that is created again.
+    pub(crate) fn check_backups(&mut self) -> Result<()> {
         let (Some(access), Some((identity, recorded))) = (self.spec.access(), self.chain.clone()) else {
             return Ok(());
         };
@@ -99,20 +102,21 @@ impl World {
         Ok(())
     }
 
-    /// A restore to a time gives the state of that time or is refused. By default, none of the last day is refused.
-    pub(crate) fn judge_a_second(&mut self, chance: &mut Rng) -> Result<()> {
-        let at = chance.below(self.served.len());
+    /// A point-in-time recovery to a random second gives the state of that second, or is refused. With the default
+    /// retention, no second of the last day is refused.
+    pub(crate) fn check_point_in_time(&mut self, rng: &mut Rng) -> Result<()> {
+        let at = rng.below(self.served.len());
         let (owed, end) = (
             &self.served[at],
             self.served.get(at + 1).map_or(self.now + 1, |next| next.time),
         );
-        let second = owed.time + i64::try_from(chance.below(usize::try_from(end - owed.time)?))?;
+        let second = owed.time + i64::try_from(rng.below(usize::try_from(end - owed.time)?))?;
         // A store can't know what was written before a cluster's first snapshot there, or after its last one.
         let Some(store) = self.store().filter(|store| {
             store
-                .reached
+                .timelines
                 .get(&owed.cluster)
-                .is_some_and(|reach| reach.since < second && reach.last.includes(owed))
+                .is_some_and(|timeline| timeline.since < second && timeline.last.includes(owed))
         }) else {
             return Ok(());
         };
@@ -123,8 +127,8 @@ impl World {
         };
         // Between its last snapshot and its successor, a rewound cluster serves nobody.
         let has_ended = self.served.last().unwrap().cluster != owed.cluster
-            && store.reached[&owed.cluster].until < second;
-        let is_owed = !has_ended
+            && store.timelines[&owed.cluster].until < second;
+        let is_guaranteed = !has_ended
             && self
                 .covered_since
                 .is_some_and(|since| second >= since.max(self.now - DAY));
@@ -133,9 +137,9 @@ impl World {
                 state.content == owed.content,
                 "a time gives another state: second {second} gives {state:?}, not {owed:?}"
             ),
-            Err(refusal) => ensure!(!is_owed, "a second of the last day is refused: {refusal}"),
+            Err(refusal) => ensure!(!is_guaranteed, "a second of the last day is refused: {refusal}"),
         }
-        self.seen.extend(is_owed.then_some(Seen::OwedSecond));
+        self.seen.extend(is_guaranteed.then_some(Seen::GuaranteedSecond));
         Ok(())
     }
 
@@ -144,15 +148,17 @@ impl World {
             .wanted()
             .iter()
             .filter_map(|member| member.volume.database.as_ref());
-        databases.chain(&self.guests).map(|database| &database.state)
+        databases
+            .chain(&self.foreign_data)
+            .map(|database| &database.state)
     }
 
     fn newest_stored(&self) -> Option<&Rc<State>> {
         self.store()?
-            .reached
+            .timelines
             .values()
             .next_back()
-            .map(|reach| &reach.last)
+            .map(|timeline| &timeline.last)
     }
 }
 
