@@ -12,8 +12,8 @@
 //! # Example
 //!
 //! `main-0` of three founders was started with wrong peer URLs, which the spec has corrected since. If `main-1` reports
-//! an empty volume, `main-2` alone can't have had a quorum. The data then counts as `Missing`. If neither answers, the two
-//! may have formed the cluster, so the data is `Unconfirmed`, and `main-0` waits.
+//! an empty volume, `main-2` alone can't have had a quorum. The data then counts as `Missing`. If neither answers, the
+//! two may have formed the cluster, so the data is `Unconfirmed`, and `main-0` waits.
 
 use api::quorum::majority;
 use etcd_storage::{cluster::Id, validate::DataDir};
