@@ -1,13 +1,10 @@
 //! Releases of the chart in an API server that enforces their roles and policies.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use tempfile::TempDir;
 use testkit::machine::{execute, tool};
-use tokio::time::{Instant, sleep};
 
 use crate::{
     TestNamespace,
@@ -133,15 +130,4 @@ pub async fn with_second_installation_of(
     let result = scenario.await;
     execute(&helm, &["uninstall", "second", "-n", &ns.name]).await?;
     result
-}
-
-/// Repeats a check until it passes: no watch tells when the API server has loaded a policy or a role.
-pub async fn eventually<T>(check: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + Duration::from_mins(2);
-    loop {
-        match check().await {
-            Err(_) if Instant::now() < deadline => sleep(Duration::from_secs(1)).await,
-            result => return result,
-        }
-    }
 }

@@ -19,13 +19,9 @@ use kube::{
     api::{DeleteParams, ListParams, PostParams},
 };
 use serde_json::{Value, json};
+use testkit::eventually::eventually;
 
-use crate::{
-    TestNamespace,
-    installation::eventually,
-    namespace::{etcd, has_error},
-    tasks::{snapshot, task},
-};
+use crate::{TestNamespace, namespace::{etcd, has_error}, tasks::{snapshot, task}};
 
 /// The class of the installation for tenants.
 pub const TENANTS: &str = "tenants";

@@ -14,6 +14,7 @@ pub mod client_service;
 pub mod clients;
 pub mod defragmentation;
 pub mod etcd_server;
+pub mod eventually;
 pub mod fake_api;
 pub mod fake_stewards;
 pub mod idle;

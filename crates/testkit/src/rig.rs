@@ -15,7 +15,7 @@ use etcd_client::{Client, CompactionOptions};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-use crate::{kube_api::KubeApi, kube_objects::NAMESPACE, machine::write_kubeconfig, member::Member};
+use crate::{eventually::eventually_within, kube_api::KubeApi, kube_objects::NAMESPACE, machine::write_kubeconfig, member::Member};
 
 /// The file in the rig's folder that leads to its own API server.
 const OWN_KUBECONFIG: &str = "own.kubeconfig";
@@ -28,7 +28,6 @@ pub use self::{
 /// Long enough for a machine that is busy with other work, and for what is tried again after a minute.
 pub const WAIT_TIMEOUT: Duration = Duration::from_mins(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// A cluster on loopback. Its processes end when it is dropped, and its folder is removed.
 #[derive(Debug)]
@@ -199,18 +198,10 @@ impl Rig {
         what: &str,
         check: impl AsyncFn() -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let begin = Instant::now();
-        loop {
-            match check().await {
-                Ok(value) => return Ok(value),
-                Err(error) if begin.elapsed() > WAIT_TIMEOUT => {
-                    let logs: String = self.members.iter().map(Member::log_tail).collect();
-                    return Err(error.context(format!("waited {WAIT_TIMEOUT:?} until {what}\n{logs}")));
-                }
-                // Most checks connect to etcd or read logs, which takes the processors from what is waited for.
-                Err(_) => sleep((begin.elapsed() / 8).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL)).await,
-            }
-        }
+        eventually_within(WAIT_TIMEOUT, check).await.with_context(|| {
+            let logs: String = self.members.iter().map(Member::log_tail).collect();
+            format!("waited until {what}\n{logs}")
+        })
     }
 
     /// Ordinal of the leader.

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use e2e::{
-    accounts::client_as,
-    installation::{ControlPlane, eventually},
-};
+use e2e::{accounts::client_as, installation::ControlPlane};
 use kube::{Client, client::Body};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use testkit::eventually::eventually;
 
 #[derive(Deserialize)]
 struct Cases {

@@ -2,12 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use api::{crd::foreign::WITNESS, v1alpha1::Etcd};
-use e2e::{
-    TestNamespace,
-    api_server::install_crds,
-    installation::{ControlPlane, eventually},
-    namespace::{etcd, observed},
-};
+use e2e::{TestNamespace, api_server::install_crds, installation::ControlPlane, namespace::{etcd, observed}};
 use k8s_openapi::{
     api::core::v1::ConfigMap, apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
 };
@@ -16,6 +11,7 @@ use kube::{
     api::{Patch, PatchParams},
 };
 use serde_json::{Value, json};
+use testkit::eventually::eventually;
 
 const CRD: &str = "etcds.druid.gardener.cloud";
 /// Stands for the fields of the spec that only Druid knows.

@@ -5,12 +5,9 @@ use api::{
     labels::{CLASS, annotation::REPLACE_VOLUMES},
     v1alpha1::Etcd,
 };
-use e2e::{
-    TestNamespace,
-    installation::{ControlPlane, eventually},
-    namespace::etcd,
-};
+use e2e::{TestNamespace, installation::ControlPlane, namespace::etcd};
 use serde_json::{Value, json};
+use testkit::eventually::eventually;
 
 const AS_TOOL: &str = "--as=system:serviceaccount:team:gitops --as-group=system:masters";
 const REPLACES: &str = "replaces the members' volumes one after the other";

@@ -26,8 +26,9 @@ use kube::{
 use serde_json::json;
 use tokio::{
     task::JoinHandle,
-    time::{sleep, timeout},
+    time::sleep,
 };
+use testkit::eventually::eventually_within;
 
 use crate::{
     ETCD,
@@ -84,8 +85,8 @@ impl Run {
         }
         self.check_cluster().await?;
         self.wait_for_backups().await?;
-        eventually(async || self.check_that_nothing_came_back().await).await?;
-        eventually(async || self.check_backups().await).await?;
+        eventually_within(HEAL_TIMEOUT, async || self.check_that_nothing_came_back().await).await?;
+        eventually_within(HEAL_TIMEOUT, async || self.check_backups().await).await?;
         for stop in self.controller_stops {
             stop.await??;
         }
@@ -108,7 +109,7 @@ impl Run {
             };
             taken.with_context(|| format!("{step:?}"))?;
         }
-        eventually(async || self.check_tasks_have_ended().await).await?;
+        eventually_within(HEAL_TIMEOUT, async || self.check_tasks_have_ended().await).await?;
         self.heal().await
     }
 
@@ -160,7 +161,7 @@ impl Run {
 
     /// Repeats until a container is hit: the chosen one may end by itself meanwhile.
     async fn kill(&self, number: usize, container: &str) -> anyhow::Result<()> {
-        eventually(async || {
+        eventually_within(HEAL_TIMEOUT, async || {
             let pod = self.ready_pod(number).await?.name_any();
             self.ns.signal(&pod, container, "KILL").await
         })
@@ -169,7 +170,7 @@ impl Run {
 
     /// Asks once. The disruption budget may refuse.
     async fn evict(&self, number: usize) -> anyhow::Result<()> {
-        let pod = eventually(async || self.ready_pod(number).await).await?;
+        let pod = eventually_within(HEAL_TIMEOUT, async || self.ready_pod(number).await).await?;
         let uid = pod.uid().unwrap_or_default();
         self.history.records().evicted.insert(uid.clone(), Instant::now());
         if self.ns.evict(&pod.name_any()).await? {
@@ -244,7 +245,7 @@ impl Run {
     /// Hibernates the Etcd, and waits until its pods are gone.
     async fn switch_off(&mut self) -> anyhow::Result<()> {
         self.begin_hibernation().await?;
-        eventually(async || {
+        eventually_within(HEAL_TIMEOUT, async || {
             ensure!(
                 self.ns.pods(ETCD).await?.is_empty(),
                 "the cluster doesn't hibernate"
@@ -257,7 +258,7 @@ impl Run {
     /// Waits until the cluster is as the spec wants it, by its status and for clients. Nothing is done to help it.
     async fn heal(&self) -> anyhow::Result<()> {
         let first = self.history.records().samples.len();
-        let healed = eventually(async || {
+        let healed = eventually_within(HEAL_TIMEOUT, async || {
             self.etcd.wait_until_settled().await?;
             let records = self.history.records();
             // The first sample may have begun before the last fault.
@@ -291,7 +292,7 @@ impl Run {
 
     async fn wait_for_write(&self) -> anyhow::Result<()> {
         let before = self.history.records().acknowledged.len();
-        eventually(async || {
+        eventually_within(HEAL_TIMEOUT, async || {
             ensure!(
                 self.history.records().acknowledged.len() > before,
                 "no write is acknowledged"
@@ -340,20 +341,4 @@ impl Run {
         }
         checkers::check_writes(&self.history.records().acknowledged, &keys, "the backups")
     }
-}
-
-/// Repeats an attempt until it succeeds. After [`HEAL_TIMEOUT`], returns its last error.
-async fn eventually<T>(attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let mut last = anyhow::anyhow!("still waiting");
-    let attempts = async {
-        loop {
-            match attempt().await {
-                Ok(result) => return result,
-                Err(error) => last = error,
-            }
-            sleep(Duration::from_secs(1)).await;
-        }
-    };
-    let result = timeout(HEAL_TIMEOUT, attempts).await;
-    result.map_err(|_| last.context(format!("after {HEAL_TIMEOUT:?}")))
 }

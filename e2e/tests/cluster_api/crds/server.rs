@@ -7,6 +7,7 @@ use kube::{
     api::{Patch, PatchParams, PostParams},
 };
 use serde_json::{Value, json};
+use testkit::eventually::eventually;
 
 use super::support;
 
@@ -19,7 +20,7 @@ async fn shows_columns() -> Result<()> {
         let etcd = serde_json::from_value(json!({"metadata": {"name": "main"}, "spec": {"replicas": 3}}))?;
         api.create(&PostParams::default(), &etcd).await?;
         // Where Druid is installed, it writes the status too.
-        support::eventually(async || check_columns(&client, &api, &namespace).await).await
+        eventually(async || check_columns(&client, &api, &namespace).await).await
     })
     .await
 }
@@ -91,7 +92,7 @@ async fn scales() -> Result<()> {
         ));
         let status = json!({"status": {"replicas": 1, "selector": selector}});
         // Where Druid is installed, it writes the status too.
-        support::eventually(async || {
+        eventually(async || {
             api.patch_status("main", &PatchParams::default(), &Patch::Merge(&status))
                 .await?;
             let scale = api.get_scale("main").await?;
@@ -142,7 +143,7 @@ async fn explains_every_field() -> Result<()> {
             );
             Ok(())
         };
-        support::eventually(published).await?;
+        eventually(published).await?;
     }
     Ok(())
 }

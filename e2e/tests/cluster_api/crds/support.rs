@@ -135,14 +135,3 @@ pub(crate) async fn in_namespace(body: impl AsyncFnOnce(Client, String) -> Resul
         .await?;
     result
 }
-
-/// Repeats a request until the result is as expected, since the server updates it in the background.
-pub(crate) async fn eventually(ask: impl AsyncFn() -> Result<()>) -> Result<()> {
-    for _ in 0..150 {
-        if ask().await.is_ok() {
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    ask().await
-}

@@ -13,9 +13,9 @@ use e2e::{
 use etcd_client::PutOptions;
 use kube::api::DeleteParams;
 use serde_json::{Value, json};
-use testkit::{age, machine::execute};
+use testkit::{age, machine::execute, eventually::eventually_within};
 
-use super::{Run, eventually};
+use super::{HEAL_TIMEOUT, Run};
 use crate::{ETCD, schedule::Turn};
 
 /// The key whose lease nobody renews.
@@ -24,10 +24,10 @@ const LEASED: &str = "/leased";
 impl Run {
     /// `name` is unique within the run.
     pub(super) async fn take_turn(&mut self, name: &str, turn: Turn) -> anyhow::Result<()> {
-        eventually(async || self.check_tasks_have_ended().await).await?;
+        eventually_within(HEAL_TIMEOUT, async || self.check_tasks_have_ended().await).await?;
         self.heal().await?;
         match turn {
-            Turn::Lease => eventually(async || self.put_with_lease().await).await,
+            Turn::Lease => eventually_within(HEAL_TIMEOUT, async || self.put_with_lease().await).await,
             Turn::AddUsers => self.add_users(name).await,
             Turn::ShortenRetention => {
                 let backup = &mut self.etcd.manifest["spec"]["backup"];

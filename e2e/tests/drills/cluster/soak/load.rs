@@ -9,10 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use api::names;
-use e2e::{
-    TestNamespace, api_server::ApiServer, installation::eventually, namespace::WAIT_TIMEOUT,
-    probe::client_address,
-};
+use e2e::{TestNamespace, api_server::ApiServer, namespace::WAIT_TIMEOUT, probe::client_address};
 use futures::StreamExt as _;
 use k8s_openapi::api::{
     coordination::v1::Lease,
@@ -25,11 +22,11 @@ use kube::{
 };
 use serde_json::{from_value, json};
 use tempfile::TempDir;
-use testkit::proxy::Proxy;
 use tokio::{
     sync::SetOnce,
     time::{sleep, timeout},
 };
+use testkit::{proxy::Proxy, eventually::eventually};
 
 /// How many ConfigMaps there are at a time. Each lives for minutes, and so through a fault.
 const KEPT: u64 = 1000;
