@@ -16,6 +16,8 @@ use tokio::{task::JoinSet, time::timeout};
 
 const DEFRAGMENT: &str = "/maintenance/defrag";
 const CALLS: &str = "etcd_disk_backend_defrag_duration_seconds_count";
+/// Defragmentations are repeated until an election has fallen within one, but at most so often.
+const MAX_ROUNDS: usize = 20;
 
 /// Moves the leadership again and again until the returned task is dropped. Also returns the number of
 /// moves.
@@ -74,9 +76,11 @@ async fn defragmentation_goes_on_after_elections() -> anyhow::Result<()> {
     .await?;
     rig.fill("/large/", 48).await?;
     let (moves, _task) = move_leader_repeatedly(&rig).await?;
-    for round in 1..=3 {
+    let mut elections_during_defragmentation = 0;
+    for round in 1..=MAX_ROUNDS {
         let before = moves.load(Ordering::Relaxed);
         let (status, answer) = rig.members[round % 3].call("POST", DEFRAGMENT).await?;
+        elections_during_defragmentation += moves.load(Ordering::Relaxed) - before;
         ensure!(
             status == 200 && answer["state"] == "Succeeded",
             "round {round}: {status}: {answer}"
@@ -90,13 +94,11 @@ async fn defragmentation_goes_on_after_elections() -> anyhow::Result<()> {
             calls.iter().all(|calls| (calls - expected).abs() < 0.1),
             "{calls:?}"
         );
-        let moved = moves.load(Ordering::Relaxed) - before;
-        println!(
-            "round {round}: 3 of 3 members are defragmented once, the leadership moved {moved} times meanwhile"
-        );
+        if round >= 3 && elections_during_defragmentation > 0 {
+            return Ok(());
+        }
     }
-    ensure!(moves.load(Ordering::Relaxed) > 0, "the leader has never changed");
-    Ok(())
+    anyhow::bail!("no election fell within any of {MAX_ROUNDS} defragmentations")
 }
 
 /// While there is a `CORRUPT` alarm, defragmentation is refused with the reason.
