@@ -1,5 +1,9 @@
-//! The driver. Each Etcd takes the same steps, whether its spec is valid, has failed or is suspended, and whichever
-//! operator runs its cluster.
+//! The driver, which calls the steps of a reconcile: `observe`, `certificates`, `target`, `plan`, `execute` and
+//! `report`.
+//!
+//! Every Etcd that isn't being deleted takes the same steps, whether its spec is valid, invalid or suspended, and
+//! whichever operator runs its cluster. These situations differ only in the values that pass between the steps, so that
+//! no special path can forget to renew certificates or to report.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,7 +28,8 @@ use crate::{
     target::target,
 };
 
-/// The time after which the cache has an Etcd that was changed during a reconcile. Not each change wakes the controller.
+/// How long to wait for the caches to catch up with a write. A requeue is needed, because not every change wakes the
+/// controller.
 const CACHE_DELAY: Duration = Duration::from_millis(200);
 
 /// The reconciler of Etcds.
@@ -37,13 +42,16 @@ pub(crate) struct EtcdController {
     pub(crate) executor: Executor,
     /// Wakes the controller of EtcdUsers, which has no watches of its own for Etcds and members.
     pub(crate) users: users::Trigger,
+    /// Wakes the controller that keeps `status.backupSecrets` current.
     pub(crate) backup_secrets: backup_secrets::Trigger,
 }
 
 impl EtcdController {
-    /// The StatefulSet and the ConfigMap record how far a change has come. A plan that is made from an earlier version of them
-    /// would take the last step back.
-    fn lacks_own_write(&self, etcd: &Etcd) -> bool {
+    /// Whether the cached StatefulSet or ConfigMap is older than what this controller has written.
+    ///
+    /// These two objects record how far a change has come. A plan that is based on a stale read of them would undo the
+    /// last step.
+    fn has_stale_cache(&self, etcd: &Etcd) -> bool {
         let applier = &self.context.applier;
         self.caches
             .stateful_set(etcd)
@@ -77,15 +85,16 @@ impl Reconciler for EtcdController {
             return finalize(ctx, &etcd).await;
         }
         self.backup_secrets.check(&etcd);
-        if self.lacks_own_write(&etcd) {
+        if self.has_stale_cache(&etcd) {
             return Ok(Action::requeue(CACHE_DELAY));
         }
         let Some(etcd) = retain(ctx, etcd).await? else {
             return Ok(Action::requeue(CACHE_DELAY));
         };
         let members = self.caches.formed_members(&etcd);
-        let has_news = self.caches.secret_reports.has_news(&etcd, &members);
-        // Whoever asks for a reconcile may just have changed a Secret.
+        let has_news = self.caches.secret_reports.has_new_report(&etcd, &members);
+        // Secrets aren't watched, so they are read again at each sign of a change: a new report of a member, or a
+        // requested reconcile. With a check interval, every reconcile reads them.
         if has_news || requested_operation(&etcd).is_some() || self.config.secret_check_interval.is_some() {
             self.caches.recent_secrets.forget(&*etcd);
             self.executor.druid_ca.forget(&*etcd);

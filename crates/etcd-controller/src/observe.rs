@@ -1,4 +1,20 @@
-//! The first step of a reconcile: what exists, and what the controller may do about it. Nothing is written.
+//! The first step of a reconcile: reads what exists of a cluster, and decides what the controller may do with it.
+//! Nothing is written.
+//!
+//! The result is an [`Observed`], on which the later steps decide. Most of it comes from the caches. Pods and claims
+//! aren't cached, so they are listed only if a decision may depend on them.
+//!
+//! # Invariants
+//!
+//! - The spec is applied only if the cluster is Druid's or switches operators, and the policy allows it. Otherwise two
+//!   operators would overwrite each other's objects, or a tenant would bypass the policy.
+//! - `None` in [`Observed::pods`] or [`Observed::claims`] means "not listed", and not "there are none".
+//!
+//! # Example
+//!
+//! Automatic reconciles are off, as under Gardener, and a user edits `storageClass`. The spec is [`Mandate::Deferred`],
+//! and no claims are listed. When the annotation requests a reconcile, the spec is to be applied. Its generation is
+//! new, so the claims are listed, and `plan` can mark those of the old class.
 
 pub(crate) mod takeover;
 
@@ -39,39 +55,45 @@ use crate::{
     validate::policy,
 };
 
-/// What users, the policy and etcd-druid allow in this reconcile.
+/// What this reconcile may do with the spec, as users, the policy and etcd-druid allow it.
 pub(crate) enum Mandate {
-    /// The spec is applied, during a move between the operators only as far as pods of both kinds allow.
+    /// The spec is applied. During an operator switch, it is applied only as far as the pods of both operators allow.
     Apply(Option<Box<Move>>),
+    /// The installation's policy refuses the spec.
     Refused(Refusal),
     /// The spec is suspended, or waits for a request or for the end of a recovery.
     Deferred,
-    /// The cluster is etcd-druid's, and is looked at again after this time.
+    /// The cluster is etcd-druid's, or its operator switch is blocked. Its objects are left alone, and it is checked
+    /// again after this time.
     Watch(Duration),
 }
 
+/// The state of one Etcd's cluster at the beginning of a reconcile.
 pub(crate) struct Observed<'a> {
     pub(crate) etcd: &'a Etcd,
-    /// Whether the cluster is Druid's, and doesn't move.
+    /// Whether the cluster is Druid's, and no operator switch is under way.
     pub(crate) is_own: bool,
     pub(crate) mandate: Mandate,
     pub(crate) takeover: takeover::Findings,
     pub(crate) set: Option<StatefulSet>,
+    /// The members' ConfigMap, as it was last applied.
     pub(crate) config: Option<ConfigMap>,
-    /// Where the client Service leads, if it exists.
+    /// The pods to which the client Service leads; `None` if the Service doesn't exist.
     pub(crate) endpoints: Option<ClientEndpoints>,
     /// The records of all members, also those that can't be decoded.
     pub(crate) members: Vec<Arc<Guarded<EtcdMember>>>,
+    /// The members that have recorded a cluster ID.
     pub(crate) formed_members: Vec<Arc<EtcdMember>>,
     pub(crate) member_objects: MemberObjects,
-    /// `None` if they weren't listed, because the StatefulSet says enough about them.
+    /// The members' pods; `None` if they weren't listed, because the StatefulSet's status says enough.
     pub(crate) pods: Option<Vec<Pod>>,
-    /// `None` if they weren't listed, because nothing suggests that they differ from the spec.
+    /// The members' claims; `None` if they weren't listed, because nothing suggests that they differ from the spec.
     pub(crate) claims: Option<Claims>,
     pub(crate) raft_snapshots: Option<RaftSnapshots>,
     pub(crate) now: Timestamp,
 }
 
+/// Reads the state of the cluster, and decides what may be done with its spec.
 pub(crate) async fn observe<'a>(
     ctx: StepContext<'_>,
     raft_snapshots: &RaftSnapshotProgress,
@@ -104,24 +126,25 @@ pub(crate) async fn observe<'a>(
 }
 
 fn mandate(ctx: StepContext<'_>, etcd: &Etcd, stage: Stage) -> Mandate {
-    let moving = match stage {
+    let switch = match stage {
         Stage::Watched(pause) => return Mandate::Watch(pause),
-        Stage::Moving(moving) => Some(moving),
+        Stage::Switching(switch) => Some(switch),
         Stage::Own if !is_suspended(etcd) && may_reconcile_spec(etcd, ctx.config.auto_reconcile) => None,
         Stage::Own => return Mandate::Deferred,
     };
-    match policy::check_spec(ctx.operator, &ctx.config.images, etcd, moving.is_some()) {
-        Ok(()) => Mandate::Apply(moving),
+    match policy::check_spec(ctx.operator, &ctx.config.images, etcd, switch.is_some()) {
+        Ok(()) => Mandate::Apply(switch),
         Err(refusal) => Mandate::Refused(refusal),
     }
 }
 
 impl Observed<'_> {
+    /// Whether anything shows that the cluster has formed: a member's record, the Etcd's status, or a ready pod.
     pub(crate) fn has_formed(&self) -> bool {
         has_formed(self.etcd, &self.formed_members, self.set.as_ref())
     }
 
-    /// Whether members that have formed a cluster have pods, and none of those is ready.
+    /// Whether the cluster has formed and has pods, but none of them is ready.
     pub(crate) fn is_unready(&self) -> bool {
         let pods = self.set.as_ref().and_then(|set| set.status.as_ref());
         !self.formed_members.is_empty()
@@ -132,22 +155,26 @@ impl Observed<'_> {
         self.claims.as_ref()?.get(&ordinal)
     }
 
-    /// Whether the record of this member has the order, so that its steward won't have it join again.
+    /// Whether the member's record has the order to leave. Only then does its steward not rejoin after a removal.
     pub(crate) fn is_ordered_to_leave(&self, member: &str) -> bool {
         let mut records = self.members.iter();
         records.any(|record| record.name_any() == member && MemberOrders::of(&**record).leaves)
     }
 
-    /// An Etcd that hibernates keeps its volumes as they are until it wakes up, but an edit must mark them at once.
+    /// Whether the claims have to be listed, because the spec is applied and they may have to change.
+    ///
+    /// A hibernated Etcd keeps its volumes as they are until it wakes up. An edit of the class or size must still mark
+    /// its claims at once: the edit can't be detected any more once the StatefulSet has recorded it.
     fn needs_claims(&self) -> bool {
         let (etcd, wanted) = (self.etcd, self.etcd.spec.replicas);
         let runs = wanted > 0 || self.set.as_ref().map(replicas) > Some(0);
-        // A new Etcd with one member may find the claim of a spare one.
+        // A new Etcd has no claims to change, unless it has one member: it may find the claim of a spare member that an
+        // earlier Etcd of this name has left.
         let is_edited = !is_observed(etcd) && (self.set.is_some() || self.config.is_some() || wanted == 1);
         let differs =
             |found: Option<Storage>| found.is_some() && found != Storage::wanted_by(&etcd.spec).ok();
         let set = self.set.as_ref();
-        // Only the custodian watches the claims.
+        // Only the custodian watches the claims, so its condition has to tell whether they differ from the spec.
         let may_differ = etcd.condition(data_volumes_ready::TYPE).is_some_and(|volumes| {
             ![
                 data_volumes_ready::BOUND,
@@ -162,8 +189,9 @@ impl Observed<'_> {
             && ((runs && may_change) || differs(set.and_then(applied_storage)))
     }
 
-    /// Pods outlive a StatefulSet that was deleted without them, and those of a failed start may still terminate.
+    /// Whether the pods have to be listed, because the StatefulSet's status doesn't say enough about them.
     fn needs_pods(&self) -> bool {
+        // A replacement of volumes depends on the pods of single members.
         if self
             .claims
             .iter()
@@ -174,7 +202,9 @@ impl Observed<'_> {
         }
         let is_forming = !self.has_formed() && self.etcd.spec.replicas > 0;
         match &self.set {
+            // An etcd may serve in an unready pod, and the pods of a failed first start may still terminate.
             Some(set) => self.is_unready() || (is_forming && replicas(set) == 0),
+            // Pods outlive a StatefulSet that was deleted without them.
             None => !self.formed_members.is_empty() || (is_forming && self.config.is_some()),
         }
     }

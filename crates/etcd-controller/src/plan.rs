@@ -1,10 +1,24 @@
-//! The fourth step of a reconcile: what to do now about changes that take several reconciles. Pure.
+//! The fourth step of a reconcile: decides the next step of each change that takes several reconciles, such as scaling,
+//! hibernation, or a change of etcd's version or of the volumes. Pure.
 //!
-//! The layout holds back what the cluster isn't prepared for. An action prepares it, and releases that part of the layout
-//! when it has succeeded. So the layout is safe to apply wherever the actions end.
+//! A plan has two parts. The [`Layout`] is what the objects are built from, and leaves out whatever the cluster isn't
+//! prepared for. Each [`Action`] prepares the cluster for one change, and adds that change to the layout when it has
+//! succeeded.
 //!
-//! The parts of one edit have one order, in which nothing is made only to be replaced: the claim template, the number of
-//! members, their pods together with their [settings](crate::objects::setup), and their volumes.
+//! # Invariants
+//!
+//! - The layout is safe to apply however many of the actions have succeeded. Otherwise a failed action could, for
+//!   example, delete the pod of a member that still counts for the quorum.
+//! - The parts of one edit are applied in a fixed order, so that nothing is created only to be replaced: the claim
+//!   template, the number of members, their pods together with their [settings](crate::objects::setup), and their
+//!   volumes.
+//!
+//! # Example
+//!
+//! An edit sets `replicas` from 3 to 1. The first plan keeps three replicas, and orders `main-2` to leave. Once the
+//! member's record has that order, the plan has [`Action::RemoveMember`], and still three replicas. The action lowers
+//! them to two only after etcd has removed the member. If the removal fails for lack of a quorum, all three pods stay.
+//! `main-1` follows in the same way.
 
 mod authentication;
 pub(crate) mod capabilities;
@@ -46,6 +60,7 @@ use crate::{
     target::Target,
 };
 
+/// What the step `execute` is to do in this reconcile.
 pub(crate) struct Plan<'a> {
     pub(crate) target: Target<'a>,
     /// What is done before the objects are written, in this order.
@@ -53,15 +68,16 @@ pub(crate) struct Plan<'a> {
     pub(crate) layout: Layout,
     /// The certificates that the members get; `None` if they keep theirs.
     pub(crate) tls: Option<Tls>,
-    /// Whether pods are on their way into hibernation, which goes on even if the spec can't be applied.
+    /// Whether the Etcd is to hibernate and still has pods. A hibernation goes on even if the spec can't be applied.
     pub(crate) hibernates: bool,
 }
 
+/// One step of a change. `execute::actions` carries it out.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// A change needs nothing but the layout, and has come this far.
+    /// Does nothing but report the progress of a change that needs only the layout.
     Wait(Progress),
-    /// Takes the next step of a hibernation. While clients are served, they get these endpoints.
+    /// Takes the next step of a hibernation. As long as the members serve, clients get these endpoints.
     Hibernate(ClientEndpoints),
     /// Lets etcd start again after a hibernation, and gives clients these endpoints.
     Resume(ClientEndpoints),
@@ -70,12 +86,14 @@ pub(crate) enum Action {
         ordinal: u32,
         has_pod: bool,
         deletes_claim: bool,
+        /// The progress to report once the member has left.
         then: Progress,
     },
+    /// Prepares the cluster for another minor version of etcd.
     ChangeVersion(VersionChange),
-    /// The next change of version has to take its own snapshots of the raft logs.
+    /// Forgets that the members have stored Raft snapshots, so that a later change of version takes its own.
     ForgetRaftSnapshots,
-    /// Brings the claims to the size in the spec, unless an earlier action [holds them](Self::holds_volumes).
+    /// Brings the claims to the size in the spec, unless an earlier action [defers that](Self::holds_volumes).
     ResizeVolumes,
     /// Changes the mark on the claim of this ordinal.
     MarkClaim(u32, Option<Mark>),
@@ -84,7 +102,10 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    /// Whether volumes have to wait for this action. A change that is stuck may wait for members whose volumes are full.
+    /// Whether a resize of the volumes has to wait for this action, which has made this `progress`.
+    ///
+    /// A blocked action defers nothing, and neither do most that wait for members: those members may be down because
+    /// their volumes are full.
     pub(crate) fn holds_volumes(&self, progress: &Progress) -> bool {
         match progress {
             Progress::UnderWay(_) | Progress::Preparing(_) => true,
@@ -107,45 +128,54 @@ impl Action {
     }
 }
 
+/// Plans this reconcile. If the spec asks for a change that the cluster can't make, it is treated like an invalid one.
 pub(crate) fn plan<'a>(seen: &Observed<'_>, certificates: &Certificates, target: Target<'a>) -> Plan<'a> {
     let set = seen.set.as_ref();
-    let steers = seen.is_own
+    // A running cluster can hibernate even if its spec is invalid. It doesn't while the spec is deferred, or after a
+    // transient error, which the next reconcile may not have.
+    let honors_replicas = seen.is_own
         && set.is_some_and(|set| replicas(set) > 0 && is_applied(set))
         && match &target {
             Target::Keep(error) => error.as_ref().is_some_and(ReconcileError::is_lasting),
             _ => true,
         };
     let ((layout, actions), tls) = match &target {
-        Target::Spec(cluster, issuer) => match follow(seen, cluster, issuer) {
+        Target::Spec(cluster, issuer) => match plan_spec(seen, cluster, issuer) {
             Ok(planned) => (planned, Some(&cluster.tls)),
             Err(error) => return plan(seen, certificates, Target::Keep(Some(error.into()))),
         },
-        Target::Move(cluster, moving) => ((of_move(seen, cluster, moving), vec![]), Some(&cluster.tls)),
-        Target::Keep(_) => (keep(seen, steers), certificates.renewal.as_ref()),
+        Target::Move(cluster, switch) => (
+            (layout_during_switch(seen, cluster, switch), vec![]),
+            Some(&cluster.tls),
+        ),
+        Target::Keep(_) => (
+            plan_without_spec(seen, honors_replicas),
+            certificates.renewal.as_ref(),
+        ),
     };
     Plan {
         tls: tls.cloned(),
         target,
         actions,
         layout,
-        hibernates: steers && seen.etcd.spec.replicas == 0,
+        hibernates: honors_replicas && seen.etcd.spec.replicas == 0,
     }
 }
 
 /// Plans the next step of each change that the spec asks for.
-fn follow(
+fn plan_spec(
     seen: &Observed<'_>,
     cluster: &ValidatedCluster,
     issuer: &Progress,
 ) -> Result<(Layout, Vec<Action>), ValidateError> {
     let (etcd, tls, set) = (seen.etcd, &cluster.tls, cluster.applied.as_ref());
-    let (setup_id, etcd_image) = choose_setup(seen, cluster);
+    let ChosenSetup { setup_id, etcd_image } = choose_setup(seen, cluster);
     let replacement = Replacement::new(seen, cluster, &etcd_image);
     let mut layout = Layout {
         setup_id: Some(setup_id),
         etcd_image,
         member_objects: seen.member_objects,
-        // The API server would refuse the StatefulSet with other volumes.
+        // The claim template is immutable, so the layout has the existing one until `ResizeVolumes` has succeeded.
         storage: set
             .and_then(storage)
             .unwrap_or_else(|| cluster.volume.storage.clone()),
@@ -166,9 +196,10 @@ fn follow(
         actions.push(Action::Wait(waiting.unwrap_or_else(|| tls.peer_progress())));
     }
     actions.extend(version_change);
-    // The StatefulSet is created again for a resize, and must not forget with how many members the cluster forms.
-    let knows_founders = cluster.has_formed || layout.replicas == replacement.members();
-    if knows_founders && layout.replicas > 0 && !replacement.is_too_small() {
+    // A resize creates the StatefulSet again, which would lose the number of members with which a new cluster is
+    // forming. So a resize waits until the cluster has formed, unless that number is the wanted one.
+    let keeps_initial_members = cluster.has_formed || layout.replicas == replacement.members();
+    if keeps_initial_members && layout.replicas > 0 && !replacement.is_too_small() {
         actions.push(Action::ResizeVolumes);
     }
     if layout.replicas > 0 {
@@ -176,13 +207,24 @@ fn follow(
         actions.extend(authentication::progress(etcd, &seen.formed_members).map(Action::Wait));
     }
     actions.push(Action::Wait(issuer.clone()));
+    // Volumes are replaced last, when no other change restarts, adds or removes members.
     let is_under_way = actions.iter().any(Action::concerns_members);
     actions.extend(replacement.next_step(&mut layout, is_under_way));
     Ok((layout, actions))
 }
 
-/// The ID of the wanted setup, and the image of etcd. If that setup was rolled back, the cluster isn't prepared for its version of etcd either.
-fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster) -> (String, String) {
+struct ChosenSetup {
+    /// Identifies the setup that the spec asks for, even if that was rolled back.
+    setup_id: String,
+    /// The image of etcd to plan for.
+    etcd_image: String,
+}
+
+/// Returns the ID of the setup that the spec asks for, and the image of etcd to plan for.
+///
+/// If that setup was rolled back, the image is the one that served before, so that the cluster isn't prepared for a
+/// version that it won't run.
+fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster) -> ChosenSetup {
     let settled = Layout::settled(cluster);
     let options = config::etcd(cluster, &settled, 0).as_object().cloned();
     let settings = Settings::new(options.unwrap_or_default(), cluster.steward.backup.clone());
@@ -196,32 +238,37 @@ fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster) -> (String, Str
         .and_then(LastServed::of)
         .filter(|record| record.replaces(&id));
     let served = rollback.and_then(|record| version::etcd_image(record.setup.template.spec.as_ref()?));
-    (id, served.unwrap_or(settled.etcd_image))
+    ChosenSetup {
+        setup_id: id,
+        etcd_image: served.unwrap_or(settled.etcd_image),
+    }
 }
 
-/// The cluster keeps its members and volumes during a move, whatever the spec wants.
-fn of_move(seen: &Observed<'_>, cluster: &ValidatedCluster, moving: &Move) -> Layout {
+/// The layout during a takeover or a hand-back. The cluster keeps its members and volumes, whatever the spec wants.
+fn layout_during_switch(seen: &Observed<'_>, cluster: &ValidatedCluster, switch: &Move) -> Layout {
     Layout {
-        replicas: replicas(&moving.set),
-        voters: replicas(&moving.set),
+        replicas: replicas(&switch.set),
+        voters: replicas(&switch.set),
         client_endpoints: ClientEndpoints::Ready,
-        storage: storage(&moving.set).unwrap_or_else(|| cluster.volume.storage.clone()),
+        storage: storage(&switch.set).unwrap_or_else(|| cluster.volume.storage.clone()),
         member_objects: seen.member_objects,
-        // The label is a request, so the pods don't wait for the maintenance window.
+        // A user has requested the switch with a label, so the pods don't wait for the maintenance window.
         update: RequestedUpdate::of(seen.etcd, false, &cluster.images.etcd, None),
         ..Layout::settled(cluster)
     }
 }
 
-/// Plans replicas and endpoints without a valid spec. If `spec.replicas` still `steers`, the Etcd can hibernate.
-fn keep(seen: &Observed<'_>, steers: bool) -> (Layout, Vec<Action>) {
+/// Plans only the replicas and the clients' endpoints, for a spec that isn't applied. With `honors_replicas`, the Etcd
+/// can still begin a hibernation, or take it back.
+fn plan_without_spec(seen: &Observed<'_>, honors_replicas: bool) -> (Layout, Vec<Action>) {
     let mut layout = Layout {
         replicas: seen.set.as_ref().map_or(0, replicas),
         client_endpoints: seen.endpoints.unwrap_or_default(),
         ..Layout::default()
     };
     let mut actions = Vec::new();
-    if steers {
+    if honors_replicas {
+        // A cluster that has never formed has no data, so it needs no final snapshot.
         if seen.etcd.spec.replicas == 0 && !seen.has_formed() {
             layout.replicas = 0;
         }
@@ -232,8 +279,10 @@ fn keep(seen: &Observed<'_>, steers: bool) -> (Layout, Vec<Action>) {
     (layout, actions)
 }
 
-/// Sets where the client Service leads. Only the returned action cuts clients off from running members, or lets them
-/// back in.
+/// Sets the pods to which the client Service leads, and plans a hibernation or its end.
+///
+/// The layout itself never cuts clients off from running members, or lets them back in. Only the returned action does,
+/// because that has to be coordinated with the final snapshot.
 fn route_clients(seen: &Observed<'_>, layout: &mut Layout) -> Option<Action> {
     let serving = serving_endpoints(seen, layout);
     let (endpoints, action) = match (seen.etcd.spec.replicas, seen.endpoints) {
@@ -246,8 +295,10 @@ fn route_clients(seen: &Observed<'_>, layout: &mut Layout) -> Option<Action> {
     action
 }
 
-/// The kubelet calls no pod ready whose steward is down, however well its etcd serves. So the client Service ignores
-/// readiness where that can only cut clients off: with a single member, and while no pod is ready although an etcd serves.
+/// The endpoints for clients while the cluster serves.
+///
+/// A pod whose steward is down isn't ready, even if its etcd serves. So the client Service ignores readiness where it
+/// could only cut clients off: with a single member, and while no pod is ready although an etcd serves.
 fn serving_endpoints(seen: &Observed<'_>, layout: &Layout) -> ClientEndpoints {
     let serves_without_steward = |pod: &Pod| {
         let is_ready = |name| running_container(pod, name).is_some_and(|container| container.ready);

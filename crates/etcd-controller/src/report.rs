@@ -42,13 +42,20 @@ use crate::{
         diagnose::{Diagnosis, diagnose},
         setup::all_pods_have_template,
     },
-    observe::{Mandate, Observed, takeover::held_image},
+    observe::{Mandate, Observed, takeover::pinned_image},
     validate::{
         policy,
         tls::{condition, renewal::reread_after},
         version::target,
     },
 };
+
+/// The part of the status that describes the certificates.
+pub(crate) struct TlsStatus {
+    /// The condition `TLSReady`.
+    ready: Option<Condition>,
+    first_expiry: Option<Time>,
+}
 
 /// Writes the status, publishes Events for what is new, and returns when to reconcile again.
 pub(crate) async fn report(
@@ -59,7 +66,7 @@ pub(crate) async fn report(
     done: Executed,
 ) -> Result<Action, ReconcileError> {
     if let Mandate::Watch(pause) = seen.mandate {
-        // The status is etcd-druid's.
+        // The status is left alone, like the objects. `execute` has written the condition `TakenOver`.
         return Ok(Action::requeue(pause));
     }
     let (etcd, is_due) = (seen.etcd, !matches!(seen.mandate, Mandate::Deferred));
@@ -74,7 +81,10 @@ pub(crate) async fn report(
         }
         let first = expiries.iter().min().filter(|_| tls_ready.is_some());
         let first = first.and_then(|second| Timestamp::from_second(*second).ok());
-        tls_status = Some((tls_ready, first.map(Time)));
+        tls_status = Some(TlsStatus {
+            ready: tls_ready,
+            first_expiry: first.map(Time),
+        });
         reread = reread_after(expiries, referenced.read_at.as_second());
     }
     report_changes(ctx.operator, etcd, &done.changes).await;
@@ -101,11 +111,11 @@ pub(crate) async fn report(
         let mut recheck_request = None;
         if is_applied && requested_operation(etcd).is_some() {
             let set = ctx.caches.stateful_set(etcd);
-            let is_outdated = is_status_outdated(etcd, has_written, set.as_deref(), &seen.formed_members);
-            if !done.has_joiners && !is_outdated {
+            let is_stale = is_update_condition_stale(etcd, has_written, set.as_deref(), &seen.formed_members);
+            if !done.has_joiners && !is_stale {
                 clear(ctx.client(), etcd, OPERATION_RECONCILE).await?;
             }
-            recheck_request = Some(recheck_after(has_written));
+            recheck_request = Some(recheck_request_after(has_written));
         }
         let pauses = [done.rollout.next_step?, done.compare_after, recheck_request];
         let next_step = pauses.into_iter().flatten().min();
@@ -121,7 +131,8 @@ pub(crate) async fn report(
     no_later_than(delay.await, limits.into_iter().flatten().min()).map(Action::requeue)
 }
 
-/// Unless the spec `is_due`, the status keeps the outcome of the last one, and only the rollout has news.
+/// The outcome to report. While the spec is deferred, the status keeps the outcome of the last applied spec, and only
+/// the rollout can change it.
 fn outcome(
     ctx: StepContext<'_>,
     seen: &Observed<'_>,
@@ -133,7 +144,7 @@ fn outcome(
     let mut outcome = match &done.result {
         Ok(_) if !is_due && may_roll_out(etcd) => return status::outcome_of_rollout(etcd, blockage),
         _ if !is_due => ReconcileOutcome::Skipped,
-        Ok(Progress::Done) if hibernates_unproven(ctx, etcd) => ReconcileOutcome::HibernatedUnproven,
+        Ok(Progress::Done) if may_lack_final_snapshot(ctx, etcd) => ReconcileOutcome::HibernatedUnproven,
         Ok(Progress::Done) => status::outcome_of_members(&decoded(ctx.caches.members_of(etcd))),
         Ok(progress) => ReconcileOutcome::Unfinished(progress.clone()),
         Err(error) if error.is_throttled() => status::outcome_of_throttling(etcd, error, seen.now),
@@ -142,11 +153,13 @@ fn outcome(
             description: error_chain(error),
         },
     };
-    outcome.excuse_starting_members(etcd, diagnosis, seen.now);
+    outcome.tolerate_starting_members(etcd, diagnosis, seen.now);
     outcome.with(blockage)
 }
 
-fn hibernates_unproven(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+/// Whether the Etcd hibernates with stewards that were too old to stop etcd first, so that the backups may lack the
+/// last writes.
+fn may_lack_final_snapshot(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
     etcd.spec.replicas == 0
         && matches!(etcd.spec.backup_store(), Ok(Some(_)))
         && Capability::HoldEtcd
@@ -163,8 +176,8 @@ pub(crate) async fn report_error(context: &Context, etcd: &Etcd, code: &str, des
     }
 }
 
-/// Publishes an Event if objects were missing although the spec had been reconciled before, and for the unwise settings of
-/// a new spec.
+/// Publishes an Event if objects were missing although the spec had been reconciled before, and for the unwise settings
+/// of a new spec.
 async fn report_changes(context: &Context, etcd: &Etcd, changes: &Changes) {
     if !changes.is_empty() {
         info!(created = ?changes.created, updated = ?changes.updated, "applied");
@@ -183,22 +196,25 @@ async fn report_changes(context: &Context, etcd: &Etcd, changes: &Changes) {
     }
 }
 
-/// `tls` has `TLSReady` and the first expiry. Without it, the status keeps both.
+/// Writes this controller's part of the status. Without `tls`, the status keeps what it says about the certificates.
 pub(crate) async fn write_status(
     ctx: StepContext<'_>,
     etcd: &Etcd,
     outcome: &ReconcileOutcome,
     diagnosis: &Diagnosis,
-    tls: Option<(Option<Condition>, Option<Time>)>,
+    tls: Option<TlsStatus>,
     intended: &[IntendedMember],
 ) -> Result<(), ReconcileError> {
     let reported_expiry = || etcd.status.as_ref()?.certificates_expire_at.clone();
-    let (tls_ready, expiry) = tls.unwrap_or_else(|| (condition::reported(etcd), reported_expiry()));
+    let tls = tls.unwrap_or_else(|| TlsStatus {
+        ready: condition::reported(etcd),
+        first_expiry: reported_expiry(),
+    });
     let members = ctx.member_objects(etcd).include_etcd_members().then(|| {
         let members = ctx.caches.etcd_members_of(etcd);
         members.iter().map(|member| member.name_any()).collect()
     });
-    let image = held_image(ctx, etcd)
+    let image = pinned_image(ctx, etcd)
         .or_else(|| etcd.spec.etcd_image())
         .unwrap_or(&ctx.config.images.etcd);
     let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
@@ -218,12 +234,12 @@ pub(crate) async fn write_status(
         applied.as_deref(),
         outcome.error(),
     );
-    let conditions = tls_ready.into_iter().chain(policy_met);
+    let conditions = tls.ready.into_iter().chain(policy_met);
     let mut status = status::status(etcd, members, outcome, diagnosis, target, conditions);
     if !intended.is_empty() {
         status["intendedMembers"] = json!(intended);
     }
-    if let Some(expiry) = expiry {
+    if let Some(expiry) = tls.first_expiry {
         status["certificatesExpireAt"] = json!(expiry);
     }
     let applier = &ctx.operator.applier;
@@ -231,14 +247,10 @@ pub(crate) async fn write_status(
     Ok(())
 }
 
-// FOLDED: Decides when the annotation that has requested a reconcile is removed. Pure.
-// FOLDED:
-// FOLDED: Gardener goes on as soon as the annotation is gone and `AllMembersUpdated` is true. The custodian writes that condition, and
-// FOLDED: may not have seen the change yet. So the annotation stays while the condition is known to be out of date.
-
-/// When to look for the request again. Not each of this controller's own writes wakes it, and a watch that has listed again
-/// doesn't show that the annotation was removed and set once more.
-fn recheck_after(has_written: bool) -> Duration {
+/// When to check again for the annotation that requests a reconcile. No watch is enough for that: not every write of
+/// this controller wakes it, and a watch that had to list again misses that the annotation was removed and set once
+/// more.
+fn recheck_request_after(has_written: bool) -> Duration {
     if has_written {
         Duration::from_secs(1)
     } else {
@@ -246,8 +258,12 @@ fn recheck_after(has_written: bool) -> Duration {
     }
 }
 
-/// `has_written` says that this reconcile has changed objects, which the caches don't show yet.
-fn is_status_outdated(
+/// Whether `AllMembersUpdated` is true only because the custodian hasn't seen the change yet.
+///
+/// The annotation that has requested the reconcile has to stay for that long, because Gardener goes on as soon as it is
+/// gone and the condition is true. `has_written` says that this reconcile has changed objects, which the caches don't
+/// show yet.
+fn is_update_condition_stale(
     etcd: &Etcd,
     has_written: bool,
     set: Option<&StatefulSet>,

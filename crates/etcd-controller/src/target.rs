@@ -1,4 +1,19 @@
-//! The third step of a reconcile: whether the objects are built from the spec, or stay as they are. Nothing is written.
+//! The third step of a reconcile: decides whether the objects are built from the spec, or stay as they are. Nothing is
+//! written.
+//!
+//! # Invariants
+//!
+//! - Objects are built only from a [`ValidatedCluster`]. Any error leads to [`Target::Keep`], so a bad edit doesn't
+//!   change the running members.
+//! - This step doesn't fail. The error is part of the target, so that certificates are still renewed, the Etcd can
+//!   still hibernate, and the status reports the error.
+//!
+//! # Example
+//!
+//! cert-manager is down. An Etcd whose generation 4 was reconciled before gets [`Target::Spec`], and is repaired and
+//! rolled out with its existing certificates. Then a user adds a host name, which makes generation 5. That spec may
+//! need a certificate that doesn't exist, so the target is [`Target::Keep`] with the issuer's error, until cert-manager
+//! is back.
 
 pub(crate) mod pod_defaults;
 
@@ -9,20 +24,23 @@ use crate::{
     objects::context::StepContext,
     observe::{
         Mandate, Observed,
-        takeover::{Move, held_image},
+        takeover::{Move, pinned_image},
     },
     validate::{policy, validate},
 };
 
+/// What the objects of a cluster are brought to.
 pub(crate) enum Target<'a> {
-    /// The cluster follows its spec. The progress is that of cert-manager.
+    /// The cluster follows its spec. The progress says whether cert-manager has failed to renew the certificates.
     Spec(Box<ValidatedCluster>, Progress),
-    /// The cluster moves between the operators.
+    /// A takeover or a hand-back is under way, so the objects have to suit the pods of both operators.
     Move(Box<ValidatedCluster>, &'a Move),
-    /// The objects stay, but for certificates, the clients' endpoints and a hibernation. Has the error of a failed spec.
+    /// The objects stay as they are, except for certificates, the clients' endpoints and a hibernation. The error says
+    /// why the spec can't be applied; without one, the spec isn't to be applied now.
     Keep(Option<ReconcileError>),
 }
 
+/// Validates the spec, and combines the result with the `faults` of the step `certificates`.
 pub(crate) async fn target<'a>(
     ctx: StepContext<'_>,
     seen: &'a Observed<'_>,
@@ -31,10 +49,10 @@ pub(crate) async fn target<'a>(
 ) -> Target<'a> {
     let wanted = match faults.secrets {
         Some(error) => Err(error),
-        None => of_mandate(ctx, seen, tls).await,
+        None => wanted_target(ctx, seen, tls).await,
     };
     if wanted.is_err() || faults.issuer.is_some() {
-        // Somebody may be about to correct a Secret.
+        // Somebody may be about to correct a Secret, so the next reconcile has to read them again.
         ctx.caches.recent_secrets.forget(seen.etcd);
     }
     match (wanted, faults.issuer) {
@@ -45,26 +63,28 @@ pub(crate) async fn target<'a>(
             Target::Spec(cluster, Progress::not_renewed(&error))
         }
         (Ok(target), Some(_)) if is_observed(seen.etcd) => target,
-        // The issuer's error comes first: it explains a missing Secret.
+        // The issuer's error takes precedence, because it explains why a Secret is missing.
         (_, Some(error)) => Target::Keep(Some(error.into())),
     }
 }
 
-async fn of_mandate<'a>(
+/// The target, regardless of the issuer: the validated spec with the installation's settings, if it is to be applied.
+async fn wanted_target<'a>(
     ctx: StepContext<'_>,
     seen: &'a Observed<'_>,
     tls: &Certificates,
 ) -> Result<Target<'a>, ReconcileError> {
-    let (moving, referenced) = match (&seen.mandate, &tls.referenced) {
-        (Mandate::Apply(moving), Some(referenced)) => (moving, referenced),
+    let (switch, referenced) = match (&seen.mandate, &tls.referenced) {
+        (Mandate::Apply(switch), Some(referenced)) => (switch, referenced),
         (Mandate::Refused(refusal), _) => return Err(refusal.clone().into()),
         _ => return Ok(Target::Keep(None)),
     };
     let etcd = seen.etcd;
     let mut cluster = Box::new(validate(etcd, referenced, &ctx.config.images)?);
     policy::check_volumes(ctx.operator, etcd, &cluster.store.volumes)?;
-    let of_move = etcd.spec.etcd_image().unwrap_or(&ctx.config.takeover_image);
-    if let Some(image) = moving.as_ref().map(|_| of_move).or_else(|| held_image(ctx, etcd)) {
+    let switch_image = etcd.spec.etcd_image().unwrap_or(&ctx.config.takeover_image);
+    let during_switch = switch.as_ref().map(|_| switch_image);
+    if let Some(image) = during_switch.or_else(|| pinned_image(ctx, etcd)) {
         image.clone_into(&mut cluster.images.etcd);
     }
     let has_store = matches!(etcd.spec.backup_store(), Ok(Some(_)));
@@ -79,8 +99,8 @@ async fn of_mandate<'a>(
     cluster.steward.snapshot_leases = ctx.config.snapshot_leases && has_store;
     let defaults = pod_defaults(ctx.operator, ctx.caches, etcd, &cluster).await?;
     *cluster = cluster.on_platform(&ctx.operator.platform, defaults);
-    Ok(match moving {
-        Some(moving) => Target::Move(cluster, moving),
+    Ok(match switch {
+        Some(switch) => Target::Move(cluster, switch),
         None => Target::Spec(cluster, Progress::Done),
     })
 }

@@ -1,4 +1,7 @@
-//! Checks an Etcd and what it refers to. Everything that can be wrong with them is found here. Pure.
+//! Checks an Etcd and the objects that it refers to, and makes a [`ValidatedCluster`] of them. Pure.
+//!
+//! A new configuration reaches all members, and one that they can't start with would take the cluster down. So whatever
+//! can be found wrong in advance is refused here, before any object changes.
 
 mod member_urls;
 pub(crate) mod policy;
@@ -114,7 +117,7 @@ fn volume(etcd: &Etcd, referenced: &Referenced) -> Result<VolumeOptions, Validat
         claim_template: etcd.volume_claim_template().to_owned(),
         before: set.and_then(|set| storage_before(set, &storage)),
         storage,
-        names_size: etcd.spec.storage_capacity.is_some(),
+        is_size_explicit: etcd.spec.storage_capacity.is_some(),
     })
 }
 
@@ -136,7 +139,8 @@ fn etcd_options(etcd: &Etcd, image: &str) -> Result<EtcdOptions, ValidateError> 
 }
 
 fn extra_options(etcd: &Etcd, image: &str) -> Result<Map<String, Value>, ValidateError> {
-    // Members keep their version until they can change to that of another default image.
+    // Without an image in the spec, the options have to suit the running version: the members keep it until they can
+    // change to that of Druid's default image.
     let own = etcd.spec.etcd.image.as_deref().and_then(EtcdVersion::of_image);
     let version = own
         .or_else(|| EtcdVersion::running(etcd))

@@ -50,15 +50,17 @@ pub struct ValidatedCluster {
     pub wanted_replicas: u32,
     /// See [`names::member`].
     pub member_name_prefix: Option<String>,
-    /// Whether members have formed the cluster already: new ones join them.
+    /// Whether a member has recorded the cluster's ID. New members join as learners then.
     pub has_formed: bool,
-    /// Whether nothing shows that the cluster has ever formed, so that running members may start over.
+    /// Whether nothing shows that the cluster has ever formed, so that running members may start over. This is stricter
+    /// than `!has_formed`: a ready pod, or a cluster ID in the Etcd's status, makes both false.
     pub is_forming: bool,
     /// The StatefulSet that was applied last.
     pub applied: Option<StatefulSet>,
 
     pub images: Images,
-    /// Druid's own image of the steward. A pinned one may lack the launcher, or the flags that the pod gives it.
+    /// The image from which the launcher is copied: always Druid's own image of the steward. A pinned image may lack
+    /// the launcher, or the flags that the pod passes to it.
     pub launcher_image: String,
     pub ports: Ports,
     pub tls: Tls,
@@ -106,10 +108,12 @@ pub struct Layout {
     pub voters: u32,
     /// The ordinal of the member that is scaled in, or gives up its volume.
     pub leaving: Option<u32>,
-    /// The ordinal of the member that has the data while an only member gets a new volume.
+    /// The ordinal of the spare member, which keeps the data while the member of a single-member cluster gets a new
+    /// volume.
     pub spare: Option<u32>,
     pub client_endpoints: ClientEndpoints,
-    /// Identifies the setup that the spec asks for. Without it, all pods get the newest settings at once, and nothing is rolled back.
+    /// Identifies the setup that the spec asks for. With `None`, all pods get the newest
+    /// settings at once, and nothing is rolled back.
     pub setup_id: Option<String>,
     /// The image of etcd in the pod template.
     pub etcd_image: String,
@@ -117,7 +121,7 @@ pub struct Layout {
     pub storage: Storage,
     /// The outdated claims, by ordinal, of which the rollout may choose the next one to be replaced.
     pub outdated_claims: BTreeMap<u32, PersistentVolumeClaim>,
-    /// Where the members report.
+    /// The kinds of objects in which the members report.
     pub member_objects: MemberObjects,
     /// Which changes of the pod template a user has asked for.
     pub(crate) update: RequestedUpdate,
@@ -214,7 +218,7 @@ pub struct Tls {
     pub rotation: Option<Rotation>,
     /// For each port, the validity of the certificate that expires first, in seconds since 1970.
     pub validities: Vec<(&'static str, Range<i64>)>,
-    /// For the stewards only: their certificates, and user name and password of etcd's root user under the
+    /// What only the stewards may read: their certificates, and the name and password of etcd's root user, under the
     /// keys of [`api::steward::auth`].
     pub steward: SecretData,
     /// Whether a renewal keeps the content of the stewards' Secret, because a source Secret is incomplete.
@@ -225,7 +229,7 @@ pub struct Tls {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerTls {
     Off,
-    /// Without TLS, but with certificates, so that it reaches peers of both kinds.
+    /// etcd serves its peers without TLS, but has certificates, so that it can connect to peers with and without TLS.
     Prepared,
     On,
 }
@@ -284,7 +288,7 @@ impl fmt::Display for Rotation {
 }
 
 impl Tls {
-    /// The step at which a switch of TLS between the peers is.
+    /// Describes the current step of switching TLS between the peers; `None` if no switch is under way.
     pub(crate) fn peer_switch(&self) -> Option<String> {
         let step = match (self.peer, self.wanted_peer) {
             (peer, wanted) if peer == wanted => return None,
@@ -367,7 +371,8 @@ pub struct PodOptions {
     pub account_annotations: BTreeMap<String, String>,
     /// The names in `spec.imagePullSecrets`. [`ValidatedCluster::images`] has them after those of the installation.
     pub pull_secrets: Vec<String>,
-    /// The template names the pull secrets itself, because a trial doesn't add them to a prepared ServiceAccount.
+    /// Whether the pod template lists the pull secrets itself. A trial needs that, because it doesn't add them to a
+    /// prepared ServiceAccount.
     pub names_pull_secrets: bool,
     pub defaults: PodDefaults,
     pub scheduling: SchedulingConstraints,
@@ -378,7 +383,8 @@ pub struct PodOptions {
     pub additions: Additions,
 }
 
-/// Defaults that are chosen before the first pod runs, and then kept. Etcds of earlier versions have none.
+/// Defaults that are chosen before the first pod runs, and then kept. Etcds that an earlier release has created have
+/// none.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PodDefaults {
@@ -393,10 +399,10 @@ pub struct VolumeOptions {
     /// Name of the volume claim template.
     pub claim_template: String,
     pub storage: Storage,
-    /// Whether the spec has a size. The default is no reason to shrink a volume.
-    pub names_size: bool,
-    /// What the spec wanted before an edit that the StatefulSet doesn't follow yet, or else what it wants. `None` if another
-    /// operator or release has applied the StatefulSet last.
+    /// Whether the spec sets `storageCapacity`. The default size is no reason to shrink a volume.
+    pub is_size_explicit: bool,
+    /// The class and size before an edit that the StatefulSet doesn't follow yet; equal to `storage` without such an
+    /// edit. `None` if no StatefulSet records them, as when another operator or release has applied it last.
     pub before: Option<Storage>,
 }
 

@@ -1,5 +1,5 @@
-//! Special cases for the objects and stewards of earlier releases. Most keep an update of Druid from restarting etcd or the
-//! stewards of all clusters at once, whatever the maintenance window and the limit of rollouts. Pure.
+//! Special cases for the objects and stewards of earlier releases. Most keep an update of Druid from restarting etcd or
+//! the stewards of all clusters at once, whatever the maintenance window and the limit of rollouts. Pure.
 
 use api::{schedule::CronSchedule, steward::FILE, takeover::CONFIG_FILE, v1alpha1::Etcd};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
@@ -14,8 +14,8 @@ use crate::{
     pki::cert_manager::Certificate,
 };
 
-/// Release 304eeaf passed neither `backendBboltFreelistType` nor `enableProfiling` on to etcd. Its clusters get these options
-/// when they wake up, or with a new spec that sets one of the fields.
+/// Release 304eeaf passed neither `backendBboltFreelistType` nor `enableProfiling` on to etcd. Its clusters get these
+/// options when they wake up, or with a new spec that sets one of the fields.
 pub(crate) fn keep_etcd_options(options: &mut EtcdOptions, etcd: &Etcd, applied: Option<&ConfigMap>) {
     let files = applied
         .into_iter()
@@ -34,8 +34,8 @@ pub(crate) fn keep_etcd_options(options: &mut EtcdOptions, etcd: &Etcd, applied:
     }
 }
 
-/// Keeps the text of the stewards' file while it means the same. Releases write it differently, and all stewards of a
-/// cluster start again when a byte of it changes.
+/// Keeps the applied text of the stewards' file if the wanted one means the same. Releases format it differently, and
+/// all stewards of a cluster restart when a byte of it changes.
 pub(crate) fn keep_steward_file(wanted: &mut ConfigMap, applied: &ConfigMap) {
     let meaning = |text: &str| {
         let mut config = steward_config(text)?;
@@ -52,8 +52,8 @@ pub(crate) fn keep_steward_file(wanted: &mut ConfigMap, applied: &ConfigMap) {
     }
 }
 
-/// Keeps the common name that an earlier release has requested, which may be a user in etcd. It changes only with the
-/// issuer, or if that has refused the certificate from the start.
+/// Keeps the common name that an earlier release has requested, because it may be the name of a user in etcd. The name
+/// changes only with the issuer, or if the issuer has never accepted the certificate.
 pub(crate) fn keep_common_name(wanted: &mut Certificate, existing: &Certificate) {
     let status = existing.status.as_ref();
     let is_refused =
@@ -64,8 +64,8 @@ pub(crate) fn keep_common_name(wanted: &mut Certificate, existing: &Certificate)
     }
 }
 
-/// The volume in which the steward reads etcd's certificates. A pinned one may be of release 304eeaf, and look for its
-/// client certificate there too.
+/// The volume from which the steward reads etcd's certificates. A pinned steward may be of release 304eeaf, which looks
+/// for its client certificate in the same volume.
 pub(crate) fn etcd_tls_volume(cluster: &ValidatedCluster) -> &'static str {
     if cluster.images.steward == cluster.launcher_image {
         "druid-etcd-tls"
@@ -87,14 +87,15 @@ pub(crate) fn portable(schedule: Option<&CronSchedule>) -> Option<CronSchedule> 
     schedule.map(CronSchedule::without_wrapping_ranges)
 }
 
-/// Stewards up to 0.2.0 don't record foreign voters, so only an error of the last reconcile with one of these `codes` tells.
+/// Whether the last reconcile has found foreign voters, judging by an error with one of these `codes`. Stewards up to
+/// 0.2.0 don't record foreign voters themselves.
 pub(crate) fn has_met_foreign_voters(etcd: &Etcd, codes: [&str; 2]) -> bool {
     let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
     errors.any(|error| codes.contains(&error.code.as_str()))
 }
 
-/// Whether the checks apply that earlier releases lacked. Members may run well with a spec that was reconciled before,
-/// for example with files that a webhook adds.
+/// Whether the spec has to pass the checks that earlier releases lacked. A spec that was reconciled before is exempt,
+/// because its members may run well, for example with files that a webhook adds.
 pub(crate) fn gets_newer_checks(etcd: &Etcd) -> bool {
     !is_observed(etcd)
 }

@@ -9,7 +9,7 @@ use api::steward::StewardConfig;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-/// The files of one Etcd during a change: those of each member, for two templates.
+/// The size of the cache. It fits the files of one Etcd during a change: one for each member, for two templates.
 const MAX_REMEMBERED: usize = 32;
 
 type Remembered<T> = RefCell<HashMap<String, Option<T>>>;

@@ -90,7 +90,7 @@ impl Reason for ReconcileError {
             _ => Retry::Backoff,
         };
         match retry {
-            // The certificates are to be renewed all the same.
+            // Certificates have to be renewed even if nobody corrects the error.
             Retry::OnChange => Retry::After(RESYNC_INTERVAL),
             retry => retry,
         }

@@ -31,8 +31,8 @@ impl EtcdVersion {
         })
     }
 
-    /// The version in the tag of an image. `None` if the image has no tag, or one that isn't a version of etcd 3: images
-    /// of other makers may have their own versions.
+    /// The version in the tag of an image. `None` if the image has no tag, or one that isn't a version of etcd 3:
+    /// images of other makers may have their own versions.
     pub fn of_image(image: &str) -> Option<Self> {
         let (_, tag) = repository_and_tag(image)?;
         Self::parse(tag).filter(|version| version.major == 3)
@@ -43,7 +43,7 @@ impl EtcdVersion {
         Self::parse(etcd.status.as_ref()?.version.as_deref()?)
     }
 
-    /// Only major and minor version.
+    /// The minor version, such as 3.6 for 3.6.16.
     pub fn release(self) -> Self {
         Self { patch: None, ..self }
     }
@@ -57,7 +57,7 @@ impl EtcdVersion {
     }
 
     /// Whether this is the version that a tag names, which may be without a patch version.
-    fn is_that_of(self, tag: Self) -> bool {
+    fn matches_tag(self, tag: Self) -> bool {
         self == tag || self.release() == tag
     }
 }
@@ -75,7 +75,7 @@ pub struct MemberVersions {
     /// The name of the member with the lowest version.
     pub lowest_member: String,
     pub highest: EtcdVersion,
-    /// The earliest version that the data of a member is for. etcd reports it from 3.6 on.
+    /// The lowest storage version of a member's data. etcd reports it from 3.6 on.
     pub oldest_data: Option<EtcdVersion>,
     /// The version that etcd's downgrade is enabled for.
     pub downgrade_target: Option<EtcdVersion>,
@@ -109,7 +109,7 @@ impl MemberVersions {
 
     /// Whether all members run the version that a tag names.
     pub fn are_all(&self, tag: EtcdVersion) -> bool {
-        self.lowest.is_that_of(tag) && self.highest.is_that_of(tag)
+        self.lowest.matches_tag(tag) && self.highest.matches_tag(tag)
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::Value;
 pub use self::rules::check;
 use crate::model::etcd_version::EtcdVersion;
 
-/// Why an option can't be set. The texts follow its name.
+/// Why an option can't be set. Each message is printed after the option's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OptionError {
     #[error("Druid sets this option. Use {0} instead")]

@@ -18,12 +18,12 @@ use operator::{RequestError, request_error};
 use serde_json::json;
 use tracing::debug;
 
-/// The annotation that requests a reconcile, in either spelling.
+/// The key of the annotation that requests a reconcile, in either spelling; `None` if there is no request.
 pub(crate) fn requested_operation(etcd: &Etcd) -> Option<&'static str> {
     annotation_with(etcd, OPERATION_RECONCILE)
 }
 
-/// Whether something is requested for the CAs that Druid makes for this Etcd.
+/// Whether an annotation asks to replace this Etcd's managed CAs, or to drop the old ones.
 pub(crate) fn has_ca_request(etcd: &Etcd) -> bool {
     [OPERATION_ROTATE_CA, OPERATION_DROP_OLD_CA]
         .iter()
@@ -37,7 +37,8 @@ fn annotation_with(etcd: &Etcd, operation: &str) -> Option<&'static str> {
         .find(|name| annotations.get(*name).is_some_and(|value| value == operation))
 }
 
-/// Removes the annotation if it still requests `operation`. If the spec has changed since, it stays for the next reconcile.
+/// Removes the annotation if it still requests `operation`. If the spec has changed since, it stays for the next
+/// reconcile.
 pub(crate) async fn clear(client: &Client, etcd: &Etcd, operation: &str) -> Result<(), RequestError> {
     const ACTION: &str = "remove the operation annotation";
     let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace_any());
@@ -51,7 +52,7 @@ pub(crate) async fn clear(client: &Client, etcd: &Etcd, operation: &str) -> Resu
         let Some(current) = current.filter(same_spec) else {
             return Ok(());
         };
-        // With the resource version the patch fails if the Etcd has changed since it was read.
+        // The resource version is an optimistic lock: a request for a newer spec must not be removed.
         let patch = Patch::Merge(json!({"metadata": {
             "resourceVersion": current.resource_version(),
             "annotations": {annotation: null},
@@ -80,14 +81,14 @@ pub(crate) fn observed_generation(etcd: &Etcd) -> Option<i64> {
     etcd.status.as_ref()?.observed_generation
 }
 
-/// Whether the current spec has been reconciled before.
+/// Whether the current generation of the spec has been reconciled completely before.
 pub(crate) fn is_observed(etcd: &Etcd) -> bool {
     let observed = observed_generation(etcd);
     observed.is_some() && observed == etcd.metadata.generation
 }
 
-/// Whether the spec is reconciled now. Without `auto_reconcile`, an annotation has to request it. During a recovery,
-/// objects are repaired, but a new spec waits.
+/// Whether the spec is to be applied now. Without `auto_reconcile`, an annotation has to request that, unless the Etcd
+/// is new. During a recovery, objects are repaired, but a new spec waits.
 pub(crate) fn may_reconcile_spec(etcd: &Etcd, auto_reconcile: bool) -> bool {
     let is_new = observed_generation(etcd).is_none();
     let is_wanted = auto_reconcile || is_new || requested_operation(etcd).is_some();

@@ -1,5 +1,7 @@
-//! Who controls an object that has the name of a child of an Etcd. Server-side apply would make the Etcd its
-//! controller, and Kubernetes would delete it together with the Etcd, whoever created it. Pure.
+//! Decides whether an existing object that has the name of an Etcd's child belongs to that Etcd. Pure.
+//!
+//! Without this check, server-side apply would make the Etcd the controller of anybody's object, and Kubernetes would
+//! delete that object together with the Etcd.
 
 use api::{labels, v1alpha1::Etcd};
 use k8s_openapi::{
@@ -26,7 +28,7 @@ pub struct NotOwned {
 /// Which Etcd an existing object belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ownership {
-    /// The reconciled Etcd: it controls the object, or the object has no controller and the labels of its children.
+    /// The reconciled Etcd. Either it controls the object, or the object has no controller and is labeled as its child.
     Current,
     /// A deleted Etcd of the same name.
     Predecessor,
@@ -100,17 +102,18 @@ fn same_labels(existing: &ObjectMeta, wanted: &ObjectMeta) -> bool {
         .all(|key| label(wanted, key).is_some() && label(existing, key) == label(wanted, key))
 }
 
-/// Whether Druid has applied a child of an Etcd. One without the hash is another operator's.
+/// Whether Druid has applied this child of an Etcd. A child without Druid's hash annotation is another operator's.
 pub(crate) fn is_applied(child: &impl Resource) -> bool {
     child.annotations().contains_key(APPLIED_HASH)
 }
 
-/// Whether Druid's finalizer holds the Etcd. It is added before the StatefulSet is created.
+/// Whether the Etcd has Druid's finalizer, which is added before the StatefulSet is created.
 pub(crate) fn has_finalizer(etcd: &Etcd) -> bool {
     etcd.finalizers()
         .iter()
         .any(|name| name == labels::finalizer::DRUID)
 }
+
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1::ServiceAccount;

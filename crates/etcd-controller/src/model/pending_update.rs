@@ -1,10 +1,23 @@
-//! Pod templates that have changed although the spec hasn't, because Druid itself was updated. Users haven't
-//! requested that, and shouldn't see elections in all clusters for it. So such an update waits for the
-//! maintenance window, the next change of the spec, or a request. Pure.
+//! Decides whether a changed pod template is rolled out at once, or is a *pending update* that waits. Pure. See
+//! docs/design/0022-pending-updates.md.
 //!
-//! A change of the spec may take long, and Druid may be updated meanwhile. So the StatefulSet has the
-//! generation of the Etcd that it was applied for. For the same generation, only the image of etcd may change
-//! later, when the members are prepared for its version. All other changes of the template are Druid's own.
+//! An update of Druid changes the templates of all clusters, although no spec has changed. Nobody has asked for an
+//! election in each of them, so such a template waits for the maintenance window, the next edit of the spec, or a
+//! request.
+//!
+//! # Invariants
+//!
+//! - The StatefulSet records the generation of the Etcd in the same write as the template. An edit may take long, and
+//!   Druid may be updated meanwhile, so `observedGeneration` couldn't tell who has caused a change.
+//! - Within one generation, only the image of etcd may follow later as the user's change, when the members are prepared
+//!   for its version. Every other change of the template is Druid's own.
+//! - A rollout that a user has caused isn't paused by an update of Druid.
+//!
+//! # Example
+//!
+//! Generation 3 asks for etcd 3.6. The template keeps 3.5 during the preparations, and the StatefulSet records 3.6 as
+//! awaited. Druid is updated, so the template gets another steward, and is marked as pending. When the members are
+//! prepared, the template gets 3.6. The user has asked for that, so the mark is removed, and the pods get both changes.
 
 use api::{
     AppliedState,
@@ -25,7 +38,7 @@ pub(crate) struct RequestedUpdate {
     spec_hash: String,
     /// Whether the spec has changed since it was last applied, or somebody requests a reconcile.
     is_new: bool,
-    /// The wanted image of etcd, if it is requested too. Druid may have another default image by now.
+    /// The wanted image of etcd, if a user has requested it. `None` if it is only the default image of a newer Druid.
     etcd_image: Option<String>,
 }
 
@@ -44,7 +57,8 @@ impl RequestedUpdate {
             maintenance: None,
             ..etcd.spec.clone()
         });
-        // Whoever sets or moves the window wants a pending update to wait for it.
+        // An edit of nothing but the maintenance window is no request: its author wants a pending update to wait for
+        // it.
         let only_sets_window =
             etcd.spec.maintenance.is_some() && applied.spec_hash.as_ref() == Some(&spec_hash);
         let is_applied = is_observed || only_sets_window || applied.generation == Some(generation);
@@ -60,7 +74,7 @@ impl RequestedUpdate {
         }
     }
 
-    /// Whether the members may change to the wanted version of etcd at once.
+    /// Whether a user has requested the wanted image of etcd, so that it needn't wait for the maintenance window.
     pub(crate) fn has_etcd_image(&self) -> bool {
         self.etcd_image.is_some()
     }
@@ -82,7 +96,8 @@ impl RequestedUpdate {
     }
 }
 
-/// Marks the StatefulSet if only Druid has changed its template. [`RequestedUpdate::record`] comes before.
+/// Marks the `wanted` StatefulSet as a pending update if only Druid has changed its template. Call
+/// [`RequestedUpdate::record`] first.
 pub(crate) fn mark(wanted: &mut StatefulSet, existing: Option<&StatefulSet>, request: &RequestedUpdate) {
     if is_pending(wanted, existing, request) {
         AppliedState::edit(wanted, |state| state.update_pending = true);
@@ -113,6 +128,7 @@ pub(crate) fn is_applied(wanted: &StatefulSet, existing: &StatefulSet) -> bool {
     wanted.generation == existing.generation && wanted.template_hash == existing.template_hash
 }
 
+/// Whether the StatefulSet's template is a pending update.
 pub(crate) fn is_marked(set: &StatefulSet) -> bool {
     AppliedState::of(set).update_pending
 }
@@ -130,7 +146,7 @@ pub(crate) fn has_outdated_pods(set: &StatefulSet) -> bool {
 pub(crate) enum Due {
     Now,
     At(Timestamp),
-    /// With the next change of the spec.
+    /// There is no maintenance window, so the pods wait for the next edit of the spec, or a requested reconcile.
     OnRequest,
 }
 
@@ -215,6 +231,7 @@ mod tests {
     /// The generation 3 wants etcd 3.6.
     #[test]
     fn a_generation_is_requested_until_it_is_applied() {
+        // What is requested, as `(is_new, has_etcd_image)`.
         let (nothing, image, all) = ((false, false), (false, true), (true, true));
         for (applied, awaited, is_observed, expected) in [
             (Some("2"), None, false, all),

@@ -9,21 +9,25 @@ use steward_client::StewardError;
 const CONTINUE_AFTER: Duration = Duration::from_secs(2);
 /// How often a waiting change is checked, in case a member's report was missed or a Secret was corrected.
 const RECHECK_AFTER: Duration = Duration::from_mins(1);
+/// How long to wait before a failed step is repeated.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// How long a step may fail before that is reported: longer than the 30 seconds for which DNS caches keep the old address of a
-/// replaced pod.
+/// How long a step may fail before that is reported: longer than the 30 seconds for which DNS caches keep the old
+/// address of a replaced pod.
 pub(crate) const FAULT_PATIENCE: Duration = Duration::from_secs(45);
 /// How long a pod may take to terminate or to start while nothing is known to be wrong with it.
 pub(crate) const START_PATIENCE: Duration = Duration::from_mins(5);
 
+/// The state of a change after this reconcile. It decides what the status says, when to reconcile again, and whether
+/// the rollout may replace pods.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Progress {
     Done,
-    /// The next step follows. The text says what is under way.
+    /// A step is under way, and the next one follows soon. The text describes it for the status.
     UnderWay(String),
-    /// A step is under way, and no serving pod is replaced meanwhile: the template is about to change again.
+    /// Like `UnderWay`, but the rollout is paused for pods that serve, for example because the template is about to
+    /// change again.
     Preparing(String),
-    /// The next step follows when the members have followed this one, which their EtcdMembers show.
+    /// The next step waits until the members report that they have completed this one.
     WaitingForMembers(String),
     /// cert-manager issues no new certificates, and the existing ones stay in use.
     NotRenewed {
@@ -40,7 +44,7 @@ pub(crate) enum Progress {
 }
 
 impl Progress {
-    /// The progress of two changes: the one that needs more attention.
+    /// Combines the progress of two changes, by keeping the one that needs more attention. In a tie, that is `self`.
     pub(crate) fn and(self, other: Self) -> Self {
         let urgency = |progress: &Self| match progress {
             Self::Done => 0,
@@ -57,7 +61,7 @@ impl Progress {
         }
     }
 
-    /// A step waits until the user has corrected this.
+    /// The progress of a step that waits until the user has corrected `error`.
     pub(crate) fn blocked(error: &impl Reason) -> Self {
         Self::Blocked {
             code: error.reason(),
@@ -65,7 +69,7 @@ impl Progress {
         }
     }
 
-    /// A request to a steward has failed. `consequence` says what isn't done because of that.
+    /// The progress after a request to a steward has failed. `consequence` says what isn't done because of that.
     pub(crate) fn blocked_by(consequence: &str, error: &StewardError) -> Self {
         Self::Blocked {
             code: error.reason(),
@@ -73,7 +77,7 @@ impl Progress {
         }
     }
 
-    /// cert-manager can't be asked for certificates, or hasn't issued them.
+    /// The progress while cert-manager can't be asked for certificates, or hasn't issued them.
     pub(crate) fn not_renewed(error: &impl Reason) -> Self {
         Self::NotRenewed {
             code: error.reason(),

@@ -1,7 +1,8 @@
-//! Has the members store snapshots of their raft logs before etcd 3.7 reads them. When members of 3.5 start, they write
-//! entries that 3.7 can't read any more: it panics. etcd only reads what is newer than its last snapshot, but may not store
-//! one for months if there are few writes. It has no call for that, but does it at a downgrade. So one is enabled and
-//! cancelled again.
+//! Tracks whether the members have stored Raft snapshots before an update to etcd 3.7.
+//!
+//! When members of etcd 3.5 start, they write WAL entries on which 3.7 panics. etcd replays only the entries after its
+//! last Raft snapshot, but may not store one for months if there are few writes. It has no call to store one, but does
+//! so at a downgrade. So a downgrade is enabled, and cancelled again.
 
 use crate::model::per_etcd::PerEtcd;
 
@@ -10,6 +11,7 @@ use crate::model::per_etcd::PerEtcd;
 pub(crate) enum RaftSnapshots {
     /// The downgrade is enabled.
     Begun,
+    /// The members have stored their snapshots, so the downgrade can be cancelled.
     Stored,
 }
 

@@ -1,4 +1,4 @@
-//! Tracks attempts at the snapshot that is required before hibernation or a change of version.
+//! Tracks the attempts at the snapshot that is required before a hibernation, a change of version or a hand-back.
 
 pub(crate) mod failed_stop;
 
@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use self::failed_stop::{FailedStop, StopFailure, StopInputs};
 use crate::model::{per_etcd::PerEtcd, progress::RETRY_AFTER};
 
-/// The attempts at a required snapshot, by the UID of the Etcd. After a restart of this controller, the steward
-/// returns the running snapshot.
+/// The attempts at a required snapshot, by the UID of the Etcd. They are only in memory: after a restart of this
+/// controller, the request is repeated with the same ID, and the steward returns the running snapshot.
 #[derive(Default)]
 pub(crate) struct SnapshotAttempts(PerEtcd<Attempts>);
 
@@ -23,18 +23,19 @@ struct Attempts {
     awaits_store: Option<(String, Instant)>,
     /// The generation of an Etcd whose hibernation waits for a periodic delta, and since when it does.
     awaits_delta: Option<(Option<i64>, Instant)>,
-    /// The generation of an Etcd whose stop was ended, because the member with the newest database had another store.
+    /// The generation of an Etcd whose members serve again instead of hibernating, because the member with the newest
+    /// database had another store than the spec.
     resumed_for_store: Option<i64>,
     failures: u32,
     /// When the last attempt failed, and why.
     last_failure: Option<(Instant, String)>,
-    /// When a hibernation last took the members from their clients.
+    /// When a hibernation last cut the clients off.
     stopped_at: Option<Instant>,
     failed_stop: Option<FailedStop>,
 }
 
 impl SnapshotAttempts {
-    /// The number of failed attempts. Each attempt has a request of its own.
+    /// The number of failed attempts. Each attempt is a new request to the steward.
     pub(crate) fn failures(&self, uid: &str) -> u32 {
         self.0.lock().get(uid).map_or(0, |attempts| attempts.failures)
     }
@@ -60,8 +61,8 @@ impl SnapshotAttempts {
         attempts.awaits_store = None;
     }
 
-    /// How long this request has waited for the members to load its store. The wait begins when they report another
-    /// store.
+    /// How long this request has waited for the members to load its store; `None` if it doesn't wait. The wait begins
+    /// with the first call that `has_other_store`.
     pub(crate) fn await_store(
         &self,
         uid: &str,
@@ -117,12 +118,12 @@ impl SnapshotAttempts {
         attempts.last_failure = Some((Instant::now(), message.to_owned()));
     }
 
-    /// Records that a hibernation takes the members from their clients now.
+    /// Records that a hibernation cuts the clients off now.
     pub(crate) fn begin_stop(&self, uid: &str) {
         self.0.lock().entry(uid.to_owned()).or_default().stopped_at = Some(Instant::now());
     }
 
-    /// Records that the members are given back to their clients without a final snapshot.
+    /// Records that the members serve their clients again, because no final snapshot was stored.
     pub(crate) fn fail_stop(&self, uid: &str, inputs: StopInputs, failure: StopFailure) {
         let mut attempts = self.0.lock();
         let attempts = attempts.entry(uid.to_owned()).or_default();

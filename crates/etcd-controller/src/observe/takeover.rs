@@ -1,7 +1,25 @@
-//! Takes a cluster over from etcd-druid, and hands it back. See docs/design/0033-takeover.md.
+//! Finds out which operator runs a cluster, and whether an *operator switch* may take its next step: a takeover from
+//! etcd-druid, or a hand-back to it. See docs/design/0033-takeover.md.
 //!
-//! Either move gives the StatefulSet the other operator's pod template, and leaves the pods to the usual rollout. Meanwhile
-//! the other objects suit pods of both kinds.
+//! A switch gives the StatefulSet the other operator's pod template, and leaves the pods to the usual rollout.
+//! Meanwhile the other objects suit the pods of both operators. This module reads, [`checks`] finds obstacles,
+//! [`decision`] decides, and `execute::takeover` writes.
+//!
+//! # Invariants
+//!
+//! - No switch begins or continues while etcd-druid writes the Etcd's status. The two operators would replace each
+//!   other's pods.
+//! - A switch doesn't continue with ports, TLS or a store that the other operator's pods don't have. The members
+//!   couldn't reach each other, or the backups would be split.
+//! - A cluster isn't handed back once its data may be of a later etcd than etcd-druid's pods run, which couldn't read
+//!   it.
+//!
+//! # Example
+//!
+//! etcd-druid runs three members with etcd 3.5. Druid only reports in the condition `TakenOver` that a takeover is
+//! possible. A user scales etcd-druid to 0, and labels the Etcd. When etcd-druid hasn't written the status for 45
+//! seconds, the stage becomes [`Stage::Switching`]: a snapshot is taken, the [`Record`] is saved, and the pods are
+//! replaced one at a time. When no pod of etcd-druid is left, the stage is [`Stage::Own`].
 
 pub(crate) mod checks;
 pub(crate) mod decision;
@@ -42,23 +60,27 @@ use crate::{
 /// What [`assess`] has found besides the stage.
 #[derive(Default)]
 pub(crate) struct Findings {
+    /// The condition `TakenOver` to publish, if any.
     pub(crate) taken_over: Option<Condition>,
+    /// The condition `SoleOperator` to publish, if any.
     pub(crate) sole_operator: Option<Condition>,
+    /// Whether the takeover would update etcd from 3.4 to 3.5, and nobody has agreed to that.
     pub(crate) awaits_upgrade_consent: bool,
-    /// A record that would hold a cluster whose EtcdMembers are lost at a version that can't read its data.
+    /// The record of a takeover that is to be deleted, because all members have left etcd 3.5. If their EtcdMembers
+    /// were lost, it could [pin](pinned_image) the cluster to a version that can't read its data.
     pub(crate) outdated_record: Option<ConfigMap>,
 }
 
-/// Finds out whose the cluster is and where it moves.
+/// Finds out which operator runs the cluster, and whether it switches to the other one.
 pub(crate) async fn assess(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(Stage, Findings), ReconcileError> {
     let name = names::stateful_set(&etcd.name_any());
     let cached = ctx.caches.stateful_sets.get(&etcd.namespace_any(), &name);
-    let is_concerned = etcd.wanted_operator().is_some()
+    let involves_etcd_druid = etcd.wanted_operator().is_some()
         || etcd.is_of_etcd_druid()
         || etcd.condition(taken_over::TYPE).is_some()
         || Record::cached(ctx.caches, etcd).is_some()
         || cached.is_some_and(|set| set.0.as_ref().is_ok_and(has_template_of_etcd_druid));
-    if !is_concerned {
+    if !involves_etcd_druid {
         let findings = Findings {
             sole_operator: decision::sole_operator(etcd, true, clock::now()),
             ..Findings::default()
@@ -84,7 +106,8 @@ pub(crate) async fn assess(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(Stage, 
     Ok((stage, findings))
 }
 
-/// The caches do for a cluster that has arrived. A move reads from the API server: each step depends on the last.
+/// Reads what the decision needs. The caches suffice for a cluster that is Druid's and stays so. Otherwise the objects
+/// are read from the API server, because each step of a switch depends on the last, and a stale read could undo it.
 async fn observe(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Situation, ReconcileError> {
     let mut seen = Situation {
         set: ctx.caches.stateful_set(etcd).as_deref().cloned(),
@@ -94,14 +117,14 @@ async fn observe(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Situation, Reconci
         now: clock::now(),
         ..Situation::default()
     };
-    let has_arrived = seen.set.is_some()
+    let is_settled_with_druid = seen.set.is_some()
         && seen
             .record
             .as_ref()
             .is_none_or(|record| record.phase == Phase::TakenOver)
-        && !seen.has_their_template()
+        && !seen.has_etcd_druid_template()
         && !etcd.is_of_etcd_druid();
-    if has_arrived && etcd.wanted_operator() != Some(Operator::EtcdDruid) {
+    if is_settled_with_druid && etcd.wanted_operator() != Some(Operator::EtcdDruid) {
         return Ok(seen);
     }
     let name = etcd.name_any();
@@ -114,7 +137,7 @@ async fn observe(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Situation, Reconci
     if seen.record.is_some() {
         seen.pods = list_pods(ctx.client(), etcd).await?;
     }
-    if seen.has_their_template() {
+    if seen.has_etcd_druid_template() {
         seen.config = get(ctx.client(), etcd, &names::config_map(&name)).await?;
         let referenced = dereference(ctx.client(), ctx.caches, etcd).await?;
         seen.spec_error = match validate(etcd, &referenced, &ctx.config.images) {
@@ -131,19 +154,22 @@ async fn observe(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Situation, Reconci
 }
 
 impl Findings {
-    /// When to look whether etcd-druid has stopped: no watch reports that.
+    /// When to check whether etcd-druid has stopped. No watch reports that it has ceased to write.
     pub(crate) fn recheck_after(&self) -> Option<Duration> {
         self.sole_operator.as_ref()?.is_false().then_some(STOPPED_AFTER)
     }
 }
 
-/// The image of etcd 3.5, if a cluster from etcd-druid has to run it in place of the image that it would get. Data that no
-/// steward has seen may be of 3.4, and a later default would close the way back, which only users may do.
-pub(crate) fn held_image<'a>(ctx: StepContext<'a>, etcd: &Etcd) -> Option<&'a str> {
+/// The image of etcd 3.5 to which a cluster from etcd-druid is pinned, if it is.
+///
+/// There are two reasons for the pin. Until a steward has reported a version, the data may be of etcd 3.4, and a later
+/// version than 3.5 would skip one. After that, Druid's default image would make a hand-back impossible, which only the
+/// user may decide: by naming an image, or with an annotation.
+pub(crate) fn pinned_image<'a>(ctx: StepContext<'a>, etcd: &Etcd) -> Option<&'a str> {
     let StepContext { caches, config, .. } = ctx;
     Record::cached(caches, etcd)?;
     let own = etcd.spec.etcd_image();
-    let is_held = if let Some(running) = MemberVersions::of(&caches.formed_members(etcd)) {
+    let is_pinned = if let Some(running) = MemberVersions::of(&caches.formed_members(etcd)) {
         running.highest.release() <= ETCD_3_5 && own.is_none() && !consents(etcd, USE_DEFAULT_VERSION)
     } else {
         let applied = caches
@@ -153,5 +179,5 @@ pub(crate) fn held_image<'a>(ctx: StepContext<'a>, etcd: &Etcd) -> Option<&'a st
         applied <= Some(ETCD_3_5)
             && own.and_then(EtcdVersion::of_image).map(EtcdVersion::release) != Some(ETCD_3_5)
     };
-    is_held.then_some(config.takeover_image.as_str())
+    is_pinned.then_some(config.takeover_image.as_str())
 }

@@ -1,5 +1,5 @@
-//! Waits for the switch of etcd's authentication, which the stewards carry out by themselves, and reports logins that etcd
-//! refuses.
+//! Reports the progress of switching etcd's authentication on or off, and logins that etcd refuses. The stewards carry
+//! the switch out by themselves, so nothing but waiting is planned.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use kube::ResourceExt as _;
 use super::capabilities;
 use crate::model::progress::Progress;
 
-/// `None` if authentication is as the spec wants it, and the stewards get in with the login that it gives.
+/// What the reconcile has to wait for or report; `None` if authentication is as the spec wants it, and the stewards can
+/// log in. A lock-out takes precedence, then a blocked switch, then a refused login.
 pub(super) fn progress(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Option<Progress> {
     refusal(etcd, members, LOCKED_OUT).or_else(|| match switch(etcd, members) {
         blocked @ Some(Progress::Blocked { .. }) => blocked,
@@ -24,7 +25,8 @@ pub(super) fn progress(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Option<Progr
     })
 }
 
-/// The first refusal with this reason. The report of a member that is gone may be outdated.
+/// The first refused login with this `reason`. Members without a pod or a heartbeat are skipped, because their reports
+/// may be stale.
 fn refusal(etcd: &Etcd, members: &[Arc<EtcdMember>], reason: &'static str) -> Option<Progress> {
     let is_gone = |member: &EtcdMember| {
         let mut summaries = etcd.status.iter().flat_map(|status| &status.members);
@@ -44,7 +46,8 @@ fn refusal(etcd: &Etcd, members: &[Arc<EtcdMember>], reason: &'static str) -> Op
         })
 }
 
-/// `None` once a member has the wanted state. The others have it too, or will when they are back.
+/// The progress of the switch; `None` as soon as one member reports the wanted state. That state is replicated through
+/// Raft, so the others have it too, or get it when they are back.
 fn switch(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Option<Progress> {
     let mut states = members.iter().filter_map(|member| member.status.as_ref());
     let is_enabled = |status: &EtcdMemberStatus| status.authentication == Some(MemberAuthentication::Enabled);

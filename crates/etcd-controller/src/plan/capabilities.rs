@@ -1,4 +1,4 @@
-//! Holds a change back while a steward is too old to take part in it.
+//! Defers a change while a steward is too old to take part in it.
 
 use std::sync::Arc;
 
@@ -10,8 +10,10 @@ use kube::ResourceExt as _;
 
 use crate::model::progress::Progress;
 
-/// The progress of a `change` that has to wait for newer stewards. Pods are replaced meanwhile, which ends the wait unless
-/// the image is pinned.
+/// The progress of a `change` that has to wait for newer stewards; `None` if all have the `capability`.
+///
+/// The rollout goes on meanwhile, and brings newer stewards. If the spec pins their image, it can't, and the change is
+/// blocked.
 pub(crate) fn wait_for(
     etcd: &Etcd,
     members: &[Arc<EtcdMember>],

@@ -1,4 +1,5 @@
-//! Which members are meant to run, and in which role, as `status.intendedMembers` has it for tasks and druidctl. Pure.
+//! Computes `status.intendedMembers`: which members are meant to run, and in which role. Tasks and druidctl read it.
+//! Pure.
 
 use api::{
     names,
@@ -8,7 +9,7 @@ use kube::ResourceExt as _;
 
 use crate::{model::cluster::Layout, objects::read::stateful_set::replicas, observe::Observed};
 
-/// The members of a layout that was applied.
+/// The intended members after `layout` was applied.
 pub(crate) fn of_layout(etcd: &Etcd, layout: &Layout) -> Vec<IntendedMember> {
     let wanted = etcd.spec.replicas.unsigned_abs();
     let before = etcd.intended_members();
@@ -18,7 +19,8 @@ pub(crate) fn of_layout(etcd: &Etcd, layout: &Layout) -> Vec<IntendedMember> {
         summaries.any(|summary| summary.name == member.name && summary.status != MemberStatus::Ready)
     };
     with_roles(etcd, layout.replicas, |ordinal| match ordinal {
-        // Roles last until the end of a change of volumes, whose last steps would otherwise look like scaling.
+        // Members keep their roles until a replacement of volumes has ended. Its last steps would otherwise look like
+        // scaling.
         _ if ordinal >= wanted && had(ordinal, IntendedRole::Spare).is_some() => IntendedRole::Spare,
         _ if ordinal < wanted && had(ordinal, IntendedRole::Leaving).is_some_and(is_down) => {
             IntendedRole::Leaving
@@ -31,7 +33,7 @@ pub(crate) fn of_layout(etcd: &Etcd, layout: &Layout) -> Vec<IntendedMember> {
     })
 }
 
-/// The members while the spec isn't applied. No member leaves then, unless it has the order already.
+/// The intended members while the spec isn't applied. No member leaves then, unless it has the order already.
 pub(crate) fn of_existing(seen: &Observed<'_>) -> Vec<IntendedMember> {
     let before = seen.etcd.intended_members();
     let running = seen.set.as_ref().map_or(0, replicas);

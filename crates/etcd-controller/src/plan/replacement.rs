@@ -1,8 +1,25 @@
 //! Plans new volumes for the members, after an edit of the storage class or to a lower size. See
 //! docs/design/0028-lost-volumes.md.
 //!
-//! The rollout chooses the next member, and marks its claim. That member leaves the cluster, loses its claim, and joins
-//! again. All state is in the marks, so this continues after a crash or a hibernation, and can be taken back at any time.
+//! The rollout chooses the next member, and marks its claim. That member leaves the cluster, loses its claim, and
+//! rejoins with an empty volume. All state is in the [marks](Mark), so a replacement continues after a crash or a
+//! hibernation, and can be taken back at any time.
+//!
+//! # Invariants
+//!
+//! - A claim is deleted only after its member was ordered to leave. Otherwise the member could rejoin, and vote with a
+//!   volume that is about to be deleted.
+//! - A single member first gets a spare member, which stays until the first one serves again. Otherwise the only copy
+//!   of the data would be deleted.
+//! - No replacement begins unless the member could rejoin: the database fits the new volume, the StatefulSet creates
+//!   that volume, and no downgrade of etcd is unfinished.
+//!
+//! # Example
+//!
+//! An Etcd with one member changes its class from `slow` to `fast`. The claim of `main-0` is marked as outdated, and
+//! the StatefulSet gets the new class. `main-1` joins as the spare member, on a `fast` volume. Then the rollout marks
+//! the claim of `main-0` as leaving. `main-0` is removed, loses its claim, and rejoins from `main-1`. When its pod has
+//! been ready for some seconds, `main-1` is scaled in, and its claim is deleted.
 
 use api::{capability::Capability, quantity, v1alpha1::EtcdSpec};
 use k8s_openapi::api::core::v1::Pod;
@@ -23,19 +40,23 @@ use crate::{
     observe::Observed,
 };
 
-/// The ordinal of the member that has the data while an only member gets its new volume.
+/// The ordinal of the spare member, which keeps the data while the member of a single-member cluster gets its new
+/// volume.
 const SPARE: u32 = 1;
 
+/// The state of a replacement of volumes, as the claims and their marks show it.
 pub(super) struct Replacement<'a> {
     seen: &'a Observed<'a>,
     cluster: &'a ValidatedCluster,
+    /// The replicas of the StatefulSet.
     running: u32,
-    /// Whether the data fits the new volumes.
+    /// Whether the data fits the new volumes: `Done` if it does or no volume shrinks, `Blocked` if it doesn't, and
+    /// `WaitingForMembers` while a size is unknown.
     fit: Progress,
-    /// Whether members have yet to go back to an earlier version of etcd. If the last one with that version left, etcd would
-    /// convert its data for the later one, and the member couldn't join again.
+    /// Whether some members have yet to go back to an earlier version of etcd. If the last member with the earlier
+    /// version left, etcd would convert its data for the later one, and that member couldn't rejoin.
     awaits_downgrade: bool,
-    /// What the next member has to wait for.
+    /// Why no further member may give up its volume now; `Done` if one may.
     obstacle: Progress,
 }
 
@@ -57,7 +78,7 @@ impl<'a> Replacement<'a> {
             .claims()
             .any(|(ordinal, found)| ordinal < in_use && shrinks(found))
         {
-            this.fit = fit(seen, cluster);
+            this.fit = check_fit(seen, cluster);
         }
         let (members, change) = (&seen.formed_members, "a replacement of volumes");
         let too_old = capabilities::wait_for(seen.etcd, members, Capability::ScaleIn, change);
@@ -75,18 +96,19 @@ impl<'a> Replacement<'a> {
         claims.map(move |(ordinal, claim)| (*ordinal, ComparedClaim { claim, volume }))
     }
 
-    /// The outdated claims of the first `members`.
+    /// The outdated claims with an ordinal below `members`.
     fn outdated(&self, members: u32) -> impl Iterator<Item = (u32, ComparedClaim<'a>)> + use<'a> {
         self.claims()
             .filter(move |(ordinal, found)| *ordinal < members && found.is_outdated())
     }
 
-    /// Whether the StatefulSet must not get the new size, with which a member that loses its volume couldn't come back.
+    /// Whether the new size is too small for the database. The StatefulSet must not get that size, because a member
+    /// that loses its volume couldn't rejoin.
     pub(super) fn is_too_small(&self) -> bool {
         matches!(self.fit, Progress::Blocked { .. })
     }
 
-    /// Whether members that leave would find their place again, on the volumes that the spec wants.
+    /// Whether a member that leaves now could rejoin, and would get the volume that the spec wants.
     fn may_begin(&self) -> bool {
         let applied = self.cluster.applied.as_ref().and_then(storage);
         self.cluster.has_formed
@@ -94,7 +116,7 @@ impl<'a> Replacement<'a> {
             && applied.is_none_or(|applied| applied == self.cluster.volume.storage)
     }
 
-    /// The number of members to run: those of the spec, and a spare one.
+    /// The number of members to run: those of the spec, and the spare member if one is needed.
     pub(super) fn members(&self) -> u32 {
         self.cluster.wanted_replicas + u32::from(self.has_spare())
     }
@@ -103,13 +125,15 @@ impl<'a> Replacement<'a> {
         self.has_spare().then_some(SPARE)
     }
 
+    /// Whether a spare member is to run: while the only member's volume is outdated, and until that member is back.
     fn has_spare(&self) -> bool {
-        let stays = self.running > SPARE && !matches!(self.obstacle, Progress::Blocked { .. });
-        let is_due = self.outdated(SPARE).next().is_some() && (stays || self.may_begin());
+        let keeps_running = self.running > SPARE && !matches!(self.obstacle, Progress::Blocked { .. });
+        let is_due = self.outdated(SPARE).next().is_some() && (keeps_running || self.may_begin());
         self.cluster.wanted_replicas == 1 && (is_due || self.spare_stands_in())
     }
 
-    /// Whether the spare member may have the only copy of the data. That holds for an Etcd that was created again too.
+    /// Whether the spare member may have the only copy of the data. This is read from the mark on its claim, so it also
+    /// works for an Etcd that was deleted and created again halfway.
     fn spare_stands_in(&self) -> bool {
         let seen = self.seen;
         let claim = |ordinal| {
@@ -119,48 +143,56 @@ impl<'a> Replacement<'a> {
         let is_back = self.cluster.has_formed
             && claim(0).is_some()
             && self
-                .only_member_ready()
+                .ready_first_pod()
                 .is_some_and(|pod| is_settled(pod, seen.now));
-        // Once the spare member leaves, the other's steward restarts, and its pod isn't ready for a moment.
+        // When the spare member leaves, the steward of the first member restarts, and its pod is unready for a moment.
+        // The order to leave keeps that from bringing the spare member back.
         let is_relieved = is_back || seen.is_ordered_to_leave(&self.cluster.member_name(SPARE));
         claim(SPARE).and_then(Mark::of) == Some(Mark::Spare) && !is_relieved
     }
 
     /// The first member's pod, if it is ready.
-    fn only_member_ready(&self) -> Option<&Pod> {
+    fn ready_first_pod(&self) -> Option<&Pod> {
         pod_of(self.seen.etcd, self.seen.pods.as_deref()?, 0).filter(|pod| is_ready(pod))
     }
 
-    /// The mark that a claim is to have. A member that still has its claim loses its turn if it couldn't join again.
+    /// The mark that a claim is to have. A member that couldn't rejoin loses its turn, unless its claim is being
+    /// deleted already.
     fn mark(&self, found: ComparedClaim<'_>) -> Option<Mark> {
-        let stays = (self.is_too_small() || self.awaits_downgrade)
+        let loses_turn = (self.is_too_small() || self.awaits_downgrade)
             && found.claim.metadata.deletion_timestamp.is_none();
         match found.mark() {
-            Some(Mark::Leaving) if stays => Some(Mark::Outdated),
+            Some(Mark::Leaving) if loses_turn => Some(Mark::Outdated),
             mark => mark,
         }
     }
 
-    /// Until the StatefulSet has followed an edit that was taken back, only the mark would show that the edit is made again.
+    /// Whether a claim stays marked although the edit may have been taken back.
+    ///
+    /// Until the claim template matches the spec again, a repetition of the edit wouldn't differ from the template.
+    /// Only the mark would then show that the claim is outdated.
     fn keeps_mark(&self, found: ComparedClaim<'_>) -> bool {
         let template = self.cluster.applied.as_ref().and_then(storage);
         template.is_some_and(|template| template != self.cluster.volume.storage)
             && matches!(Mark::of(found.claim), Some(Mark::Outdated | Mark::Leaving))
     }
 
-    /// The member whose turn it is. Scaling in comes first.
+    /// The ordinal of the member whose turn it is to give up its volume. A member that is about to be scaled in isn't
+    /// chosen, and neither is one that runs alone.
     pub(super) fn leaving(&self) -> Option<u32> {
         let mut outdated = self.outdated(self.cluster.wanted_replicas.min(self.running));
         let (ordinal, _) = outdated.find(|(_, found)| self.mark(*found) == Some(Mark::Leaving))?;
         (self.cluster.has_formed && self.running > 1).then_some(ordinal)
     }
 
-    /// The marks that have to change. They must be written before the StatefulSet forgets the edit.
+    /// The actions that update the marks. They must come before the StatefulSet is applied, because an edit can only be
+    /// detected until then.
     pub(super) fn marks(&self) -> impl Iterator<Item = Action> {
         let (has_spare, wanted) = (self.has_spare(), self.cluster.wanted_replicas);
         self.claims().filter_map(move |(ordinal, found)| {
             let before = Mark::of(found.claim);
             let kept = self.keeps_mark(found).then_some(Mark::Outdated);
+            // The spare member's claim keeps its mark while that member is scaled in, so that the claim is deleted too.
             let is_spare =
                 ordinal == SPARE && (has_spare || (before == Some(Mark::Spare) && wanted <= SPARE));
             let mark = if is_spare {
@@ -172,11 +204,12 @@ impl<'a> Replacement<'a> {
         })
     }
 
-    /// Plans the next step. The rollout only gets claims to choose from while no other change `is_under_way`.
+    /// Plans the next step, and offers the outdated claims to the rollout in `layout`. It offers none while another
+    /// change `is_under_way`.
     pub(super) fn next_step(&self, layout: &mut Layout, is_under_way: bool) -> Option<Action> {
         if let Some(ordinal) = self.leaving().filter(|ordinal| layout.leaving == Some(*ordinal)) {
             let name = self.cluster.member_name(ordinal);
-            // Without the order, its steward would have it join again with the volume that is about to go.
+            // Without the order to leave, the member would rejoin with the volume that is about to be deleted.
             return Some(if self.seen.is_ordered_to_leave(&name) {
                 Action::ReplaceVolume(ordinal)
             } else {
@@ -198,7 +231,7 @@ impl<'a> Replacement<'a> {
                 "the members get new volumes one after the other. Still to go: {}",
                 names.join(", ")
             )
-        } else if self.has_spare() && self.only_member_ready().is_some() {
+        } else if self.has_spare() && self.ready_first_pod().is_some() {
             let text = "the spare member is about to leave".to_owned();
             return Some(Action::Wait(Progress::UnderWay(text)));
         } else if self.has_spare() {
@@ -223,8 +256,9 @@ impl<'a> Replacement<'a> {
     }
 }
 
-/// A member that joins gets the whole database of the leader, which may be any member's.
-fn fit(seen: &Observed<'_>, cluster: &ValidatedCluster) -> Progress {
+/// Checks that the largest database fits the new volumes. A member that joins gets the leader's whole database, and any
+/// member may be the leader, so every member has to have reported its size.
+fn check_fit(seen: &Observed<'_>, cluster: &ValidatedCluster) -> Progress {
     let sizes = seen.formed_members.iter().map(|member| {
         let size = member.status.as_ref().and_then(|status| status.db_size.as_ref());
         (

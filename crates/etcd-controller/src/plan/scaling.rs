@@ -1,8 +1,22 @@
-//! Plans the number of members. A cluster is scaled out by learners, scaled in one member at a time, and
-//! hibernates after a final snapshot.
+//! Plans the number of members. A cluster is scaled out with learners, scaled in one member at a time, and hibernates
+//! after a final snapshot. See docs/design/0021-scaling.md.
 //!
-//! Each reconcile takes at most one step, and all state is that of the cluster: scaling continues after a crash
+//! Each reconcile takes at most one step, and all state is in the cluster's objects. So scaling continues after a crash
 //! between any two steps, and can be taken back at any time.
+//!
+//! # Invariants
+//!
+//! - A member is ordered to leave before it is removed from the cluster. Otherwise its steward would have it rejoin.
+//! - A member is removed from the cluster before its pod is deleted. Otherwise it would still count for the quorum, and
+//!   the step from two members to one would lose it.
+//! - A hibernated cluster wakes up with at least the members that it had, because fewer might not have a quorum.
+//! - While a cluster forms, all pods have the same list of initial members. Two lists could lead to a split brain.
+//!
+//! # Example
+//!
+//! An Etcd hibernates with three members, and is woken with `replicas: 1`. `main-0` alone would be one of three voters,
+//! so all three start. Then `main-2` is ordered to leave, is removed from the cluster, and loses its pod and its
+//! records. `main-1` follows when the record of `main-2` is gone.
 
 mod decision;
 mod founders;
@@ -59,13 +73,14 @@ pub(super) fn scale(
             }))
         }
         ScalingStep::Remove(ordinal) => Some(remove_last(seen, cluster, size, layout, ordinal)),
-        // The members keep running: a hibernation begins with the clients.
+        // The members keep running for now. `route_clients` plans the hibernation, which begins by cutting clients off.
         ScalingStep::Hibernate => None,
         ScalingStep::Refuse => {
             let (replicas, running) = (size.wanted, size.running);
             return Err(ValidateError::NotFormed { replicas, running });
         }
     };
+    // The disruption budget counts only voters, so members that join or leave are left out.
     let members = decoded(seen.members.clone());
     let is_joining = |ordinal| cluster.has_formed && is_joining(cluster, &members, ordinal, size.running);
     let votes = |ordinal: &u32| !is_joining(*ordinal) && layout.leaving != Some(*ordinal);
@@ -73,22 +88,26 @@ pub(super) fn scale(
     Ok(action)
 }
 
-/// What has to hold before new members get the volumes and the image of `layout`, and doesn't yet.
+/// Describes what a scale-out has to wait for, if new members can't start with the volumes and the image of `layout`
+/// yet.
 fn unmet_precondition(
     seen: &Observed<'_>,
     cluster: &ValidatedCluster,
     layout: &Layout,
 ) -> Option<&'static str> {
     let (created, wanted) = (&layout.storage, &cluster.volume.storage);
-    // A volume that is only too small can be enlarged in place.
+    // A new member would get a volume that has to be replaced at once. One that is only too small can be enlarged in
+    // place.
     if created.class != wanted.class || created.capacity > wanted.capacity {
         return Some("the StatefulSet creates the volumes that the spec wants");
     }
-    // An etcd can't join a cluster of a later version, and a member that doesn't answer keeps the cluster from converting its data.
+    // An etcd can't join a cluster of a later version, and a member that doesn't answer would keep the cluster from
+    // converting its data for the downgrade.
     version::is_any_ahead_of(seen, &layout.etcd_image)
         .then_some("all others have gone back to the earlier version of etcd")
 }
 
+/// Collects the numbers of members on which [`next_step`] decides.
 fn size(seen: &Observed<'_>, cluster: &ValidatedCluster, wanted: u32) -> Size {
     let (members, prefix) = (seen.members.iter(), cluster.member_name_prefix.as_deref());
     let ordinals = members
@@ -97,7 +116,7 @@ fn size(seen: &Observed<'_>, cluster: &ValidatedCluster, wanted: u32) -> Size {
     let recorded = ordinals.max().map_or(0, |last| last + 1);
     let running = match &cluster.applied {
         Some(set) => replicas(set),
-        // Pods outlive a StatefulSet that was deleted without them. They need a final snapshot too.
+        // Pods outlive a StatefulSet that was deleted without them, and a hibernation needs their final snapshot too.
         None if wanted == 0 && !is_observed(seen.etcd) => recorded,
         None => 0,
     };
@@ -105,13 +124,15 @@ fn size(seen: &Observed<'_>, cluster: &ValidatedCluster, wanted: u32) -> Size {
         wanted,
         running,
         recorded,
-        // The last writes need a final snapshot, also those to a cluster that no member has recorded.
+        // A ready pod may have taken writes before any member has recorded the cluster. A hibernation must not skip the
+        // final snapshot then.
         has_formed: cluster.has_formed || (wanted == 0 && !cluster.is_forming),
         must_start_over: must_start_over(seen, cluster),
     }
 }
 
-/// The last member is ordered to leave, and removed from the cluster. Then its pod goes, and then its records.
+/// Plans the next step of removing the last member: it is ordered to leave, then removed from the cluster, and then
+/// loses its pod and at last its records.
 fn remove_last(
     seen: &Observed<'_>,
     cluster: &ValidatedCluster,
@@ -126,7 +147,7 @@ fn remove_last(
     let name = cluster.member_name(ordinal);
     layout.leaving = Some(ordinal);
     if ordinal < size.running && !seen.is_ordered_to_leave(&name) {
-        // It has a pod, and without the order its steward would have it join again.
+        // The member has a pod, and its steward would have it rejoin. `layout.leaving` writes the order first.
         let text = format!("member {name} is to leave the cluster");
         return Action::Wait(scaling_in(size, size.running, text));
     }
@@ -142,7 +163,8 @@ fn remove_last(
     }
 }
 
-/// While one of two members is about to leave, each restart would cost the quorum.
+/// The progress of a scale-in. While one of two members is about to leave, any restart would cost the quorum, so the
+/// rollout is paused with [`Progress::Preparing`].
 fn scaling_in(size: Size, replicas: u32, text: String) -> Progress {
     if size.wanted == 1 && replicas == 2 {
         Progress::Preparing(text)

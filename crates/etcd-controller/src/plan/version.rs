@@ -1,5 +1,16 @@
-//! Plans a change of etcd's minor version. The template keeps the old image until the cluster is prepared for the new
-//! version, because a pod may be created from it at any time, for example when its node is drained.
+//! Plans a change of etcd's minor version. See docs/design/0025-versions-of-etcd.md.
+//!
+//! # Invariants
+//!
+//! - The pod template keeps the old minor version until the cluster is prepared for the new one. Pausing the rollout
+//!   wouldn't be enough: a pod may be created from the template at any time, for example when its node is drained.
+//! - The members never skip a minor version, because etcd only supports clusters of neighboring ones.
+//!
+//! # Example
+//!
+//! Three members run etcd 3.6.16, and an edit asks for 3.5.30, which can't read their data. The layout keeps 3.6.16,
+//! and the plan has a [`VersionChange`] with the step [`VersionStep::Downgrade`]. That action takes a snapshot, and has
+//! etcd convert its data. Only then does it put 3.5.30 into the layout, and the rollout replaces the pods.
 
 mod decision;
 
@@ -35,9 +46,11 @@ pub(crate) struct VersionChange {
     pub(crate) step: VersionStep,
 }
 
-/// If the image in `layout` needs preparations, plans those, and puts the image that the pods have in its place.
+/// Plans the preparations for the image of etcd in `layout`. If any are needed, `layout` gets an image of the current
+/// version instead, and the returned action puts the wanted one back when it has succeeded.
 pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout) -> Vec<Action> {
     let mut actions = Vec::new();
+    // Nothing can be prepared if the tag isn't a version, or no member has run. The image is applied at once then.
     let (Some(wanted), Some(members), Some(applied)) = (
         EtcdVersion::of_image(&layout.etcd_image),
         MemberVersions::of(&seen.formed_members),
@@ -49,7 +62,7 @@ pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout) -> Vec<Action> {
         raft_snapshots: seen.raft_snapshots,
         wanted,
         applied: EtcdVersion::of_image(&applied),
-        can_change: check_change(&members, wanted).is_ok() && has_options_of(seen.etcd, wanted),
+        can_change: check_change(&members, wanted).is_ok() && knows_extra_options(seen.etcd, wanted),
         members,
         has_pods: seen.set.as_ref().is_none_or(|set| replicas(set) > 0),
         wants_pods: seen.etcd.spec.replicas > 0,
@@ -60,7 +73,8 @@ pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout) -> Vec<Action> {
     }
     let cancels_downgrade = next_step(&situation) == VersionStep::CancelDowngrade;
     if cancels_downgrade {
-        // Members that are down keep reporting it.
+        // Members that are down keep reporting the downgrade after it was cancelled. So the next step is planned
+        // together with the cancellation, and doesn't wait for their reports.
         situation.members.downgrade_target = None;
     }
     let step = next_step(&situation);
@@ -76,7 +90,8 @@ pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout) -> Vec<Action> {
     actions
 }
 
-/// Whether a member has a later minor version of etcd than `image`. A pod that is starting counts, although it hasn't reported yet.
+/// Whether a member has a later minor version of etcd than `image`. The image of a pod counts too, because a member
+/// that is starting hasn't reported its version yet.
 pub(super) fn is_any_ahead_of(seen: &Observed<'_>, image: &str) -> bool {
     let pods = seen.pods.iter().flatten();
     let of_pods = pods.filter_map(|pod| EtcdVersion::of_image(&etcd_image(pod.spec.as_ref()?)?));
@@ -88,9 +103,14 @@ pub(super) fn is_any_ahead_of(seen: &Observed<'_>, image: &str) -> bool {
     })
 }
 
-/// The image that the template keeps during the preparations for that of `layout`. Those need running members, and may need new
-/// pods, as for a snapshot into another store. So an `applied` image that no pod has, or that can't be pulled, gives way to the
-/// one of its version that has served. If none is known and the cluster is down, the requested repository may have that version.
+/// The image that the template has while the cluster is prepared for the image in `layout`. Usually that is `applied`.
+///
+/// The preparations need running members, and may need new pods, for example for a snapshot into another store. So
+/// there are two exceptions, both within the minor version of `applied`:
+///
+/// - If no pod has `applied`, or it can't be pulled, the image that has served last is used.
+/// - If no such image is known and the cluster is down, the tag of `applied` is tried in the repository that the user
+///   has requested.
 fn kept_image(seen: &Observed<'_>, applied: String, layout: &Layout) -> String {
     let release = |image: &str| EtcdVersion::of_image(image).map(EtcdVersion::release);
     let wanted = &layout.etcd_image;
@@ -115,13 +135,13 @@ fn kept_image(seen: &Observed<'_>, applied: String, layout: &Layout) -> String {
     }
 }
 
-/// The tag of `image` in the repository of `other`.
+/// The image with the tag of `image` and the repository of `other`.
 fn in_repository_of(other: &str, image: &str) -> Option<String> {
     let ((repository, _), (_, tag)) = (repository_and_tag(other)?, repository_and_tag(image)?);
     Some(format!("{repository}:{tag}"))
 }
 
-/// The image that new pods get. While the StatefulSet is created again, its pods have it.
+/// The image of etcd in the pod template. While the StatefulSet is being created again, the latest one of its pods.
 fn applied_image(seen: &Observed<'_>) -> Option<String> {
     if let Some(set) = &seen.set {
         return template_image(set);
@@ -139,8 +159,8 @@ pub(crate) fn etcd_image(pod: &PodSpec) -> Option<String> {
     container(pod, ETCD_CONTAINER)?.image.clone()
 }
 
-/// Whether this version knows all options that the spec sets by their names.
-fn has_options_of(etcd: &Etcd, version: EtcdVersion) -> bool {
+/// Whether this version of etcd knows all of the spec's `extraOptions`.
+fn knows_extra_options(etcd: &Etcd, version: EtcdVersion) -> bool {
     let mut options = etcd.spec.etcd.extra_options.iter();
     options.all(|(name, value)| convert(name, value, Some(version)).is_ok())
 }

@@ -1,4 +1,16 @@
-//! Decides how a claim is brought to the spec. Pure.
+//! Decides how one claim is brought to the spec: whether it is kept, resized, created again, or marked for a
+//! [replacement](super::replacement). Pure.
+//!
+//! # Invariants
+//!
+//! - Only an edit of the spec makes a claim outdated. A claim may also differ from the spec because it was restored,
+//!   taken over, or enlarged by an autoscaler, and its volume must not be deleted for that.
+//! - [`ClaimStep::Recreate`] is only chosen for a claim that has never had a volume, so it loses no data.
+//!
+//! # Example
+//!
+//! The spec asks for 2Gi, and an autoscaler has enlarged a claim to 4Gi. The claim is kept. An edit to 8Gi makes it
+//! request 8Gi, in place. A later edit down to 2Gi marks it as outdated, because Kubernetes can't shrink a volume.
 
 use api::quantity;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -12,7 +24,8 @@ use crate::{
     },
 };
 
-/// Kubernetes lowers a request only to more than the volume has.
+/// Kubernetes lets a claim lower its request only to more than its volume has. This is the margin that is added for
+/// that.
 const SMALLEST_GROWTH: u64 = 1 << 20;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -24,7 +37,7 @@ pub(crate) enum ClaimStep {
     Recreate,
 }
 
-/// A claim beside the volumes that the spec wants, and wanted before.
+/// A claim, together with the volumes that the spec wants now and wanted before an edit.
 #[derive(Clone, Copy)]
 pub(crate) struct ComparedClaim<'a> {
     pub(crate) claim: &'a PersistentVolumeClaim,
@@ -32,13 +45,15 @@ pub(crate) struct ComparedClaim<'a> {
 }
 
 impl ComparedClaim<'_> {
-    /// Only an edit makes a claim outdated: one may also differ because it was restored, taken over, or enlarged by an
-    /// autoscaler. An edit shows only until the StatefulSet is applied, and the mark from then on.
+    /// The mark that the claim is to have; `None` if it isn't outdated.
+    ///
+    /// An edit can only be detected until the StatefulSet is applied. From then on, the mark stays for as long as the
+    /// claim differs from the spec.
     pub(crate) fn mark(self) -> Option<Mark> {
         let wanted = &self.volume.storage;
-        // If the spec names no class any more, a claim that has got no volume of the old one tries the default.
+        // If the spec names no class any more, a claim that got no volume of the old class is to try the default one.
         let other_class = self.has_other_class() || (self.delivered().is_none() && wanted.class.is_none());
-        let too_large = self.volume.names_size && self.is_too_large();
+        let too_large = self.volume.is_size_explicit && self.is_too_large();
         let is_edited = self.volume.before.as_ref().is_some_and(|before| {
             (other_class && before.class != wanted.class) || (too_large && before.capacity > wanted.capacity)
         });
@@ -57,21 +72,25 @@ impl ComparedClaim<'_> {
         self.delivered().is_some() && self.mark().is_some()
     }
 
-    /// A volume may be larger than requested, and a request may not have been fulfilled.
+    /// Whether both the request and the volume exceed the size in the spec. One of them alone doesn't count: a
+    /// provisioner may round a volume up, and a request may not have been fulfilled.
     pub(crate) fn is_too_large(self) -> bool {
         let requested = requested_storage(self.claim).map(|requested| requested.capacity);
         let size = requested.into_iter().chain(self.delivered()).min();
         size > Some(self.volume.storage.capacity.saturating_add(SMALLEST_GROWTH))
     }
 
-    /// Any class may be the default one.
+    /// Whether the claim has another class than the spec names. False if the spec names none: any class may be the
+    /// default.
     fn has_other_class(self) -> bool {
         let requested = requested_storage(self.claim);
         self.volume.storage.class.is_some()
             && requested.is_some_and(|requested| requested.class != self.volume.storage.class)
     }
 
-    /// A request is only lowered if the spec `is_edited`: otherwise somebody else has raised it, such as an autoscaler.
+    /// What to do with the claim, short of replacing its volume.
+    ///
+    /// A request is only lowered if the spec `is_edited`. Otherwise somebody else has raised it, such as an autoscaler.
     pub(crate) fn next_step(self, is_edited: bool) -> ClaimStep {
         let (claim, wanted) = (self.claim, self.volume.storage.capacity);
         let (
@@ -84,7 +103,7 @@ impl ComparedClaim<'_> {
             return ClaimStep::Keep;
         };
         let Some(delivered) = self.delivered() else {
-            // Such a claim was prepared by somebody, or is about to get a volume with data.
+            // Somebody else has prepared such a claim, or it is about to get a volume with data, so it isn't deleted.
             let is_prepared = spec.volume_name.is_some()
                 || spec.selector.is_some()
                 || spec.data_source.is_some()
@@ -147,7 +166,7 @@ mod tests {
                 class: class.map(str::to_owned),
                 capacity: WANTED,
             },
-            names_size: true,
+            is_size_explicit: true,
             before: None,
         }
     }

@@ -55,7 +55,7 @@ const MAX_DESCRIPTION: usize = 4096;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ReconcileOutcome {
     Succeeded,
-    /// The Etcd hibernates, but its stewards couldn't stop etcd for the final snapshot.
+    /// The Etcd hibernates, but its stewards couldn't stop etcd for the final snapshot, which may lack the last writes.
     HibernatedUnproven,
     /// The Etcd is being deleted, and its pods still run.
     Deleting,
@@ -86,9 +86,9 @@ impl ReconcileOutcome {
         }
     }
 
-    /// A step that needs the stewards fails while members start, as after a hibernation or in a rollout, and is repeated. That is no error
-    /// unless a member has a fault.
-    pub(crate) fn excuse_starting_members(&mut self, etcd: &Etcd, diagnosis: &Diagnosis, now: Timestamp) {
+    /// Reports a failed call to a steward as progress instead of an error while members start, as after a hibernation
+    /// or in a rollout. Such a call is expected to fail, and is repeated. It stays an error if a member has a fault.
+    pub(crate) fn tolerate_starting_members(&mut self, etcd: &Etcd, diagnosis: &Diagnosis, now: Timestamp) {
         let changed_within = |condition: &Condition, time| {
             let since = condition.last_transition_time.as_ref();
             since.is_some_and(|since| now < since.0 + time)
@@ -126,7 +126,8 @@ impl ReconcileOutcome {
     }
 }
 
-/// The outcome while the spec must not be reconciled, but an earlier one is rolled out.
+/// The outcome while the spec is deferred, but an earlier one is rolled out. Only errors of the rollout are replaced or
+/// cleared, so that the error of the last applied spec stays.
 pub(crate) fn outcome_of_rollout(etcd: &Etcd, blockage: Option<Blockage>) -> ReconcileOutcome {
     let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
     let reported = errors.find(|error| !error.is_member_fault());
@@ -139,7 +140,8 @@ pub(crate) fn outcome_of_rollout(etcd: &Etcd, blockage: Option<Blockage>) -> Rec
     }
 }
 
-/// The outcome of a reconcile that the API server has throttled. That is usual for a moment, and an error once it lasts.
+/// The outcome of a reconcile that the API server has throttled. That is usual for a moment, and an error once it
+/// lasts.
 pub(crate) fn outcome_of_throttling(etcd: &Etcd, error: &ReconcileError, now: Timestamp) -> ReconcileOutcome {
     let last = etcd
         .status
@@ -158,7 +160,8 @@ pub(crate) fn outcome_of_throttling(etcd: &Etcd, error: &ReconcileError, now: Ti
             description,
         }
     } else {
-        // The time of the last operation only stays while its text does, so this doesn't name the request.
+        // The text doesn't name the request: another text would reset `lastUpdateTime`, by which the duration is
+        // measured.
         ReconcileOutcome::Unfinished(Progress::UnderWay(THROTTLED.to_owned()))
     }
 }
@@ -300,7 +303,8 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome, diagnosis: &Diagnosis
     }
 }
 
-/// The state of an operation that has no error itself, if the members decide it.
+/// The state and description of the last operation, if they follow from a fault or a delay of the members, or from its
+/// end. `None` if the reconcile has an error of its own, which takes precedence.
 fn state_of_members<'a>(
     etcd: &Etcd,
     outcome: &ReconcileOutcome,

@@ -1,4 +1,5 @@
-//! Settings that are accepted, as in all releases, although they are most likely mistakes. Pure.
+//! Finds settings that are most likely mistakes. They only get a warning, because all releases have accepted them.
+//! Pure.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! Chooses the defaults of a new Etcd's pods, and finds those of an existing one. They are recorded, so that neither a
-//! change of the namespace nor an update of Druid gives running members another user, place or limit.
+//! Chooses the defaults for the pods of a new Etcd, and reads the recorded ones of an existing Etcd.
+//!
+//! The defaults are recorded so that neither a change of the namespace nor an update of Druid gives running members
+//! another user, placement or resource limit.
 
 use api::{AppliedState, conditions::member_fault::POD_NOT_CREATED, names, v1alpha1::Etcd};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -14,7 +16,8 @@ use crate::{
     objects::read::{caches::Caches, stateful_set::replicas},
 };
 
-/// The limits of the restricted profile also reach Etcds from before it was chosen.
+/// The defaults of the members' pods. The limits of the restricted profile aren't taken from the record, so that they
+/// also reach Etcds that were created before the profile was chosen.
 pub(crate) async fn pod_defaults(
     context: &Context,
     caches: &Caches,
@@ -35,6 +38,7 @@ pub(crate) async fn pod_defaults(
     Ok(defaults)
 }
 
+/// The recorded defaults. New ones are chosen only for a new cluster, or if the pods can't be created.
 async fn recorded_or_chosen(
     context: &Context,
     caches: &Caches,
@@ -53,7 +57,7 @@ async fn recorded_or_chosen(
     let may_choose = if cluster.is_forming {
         recorded.is_none() || lacks_pods
     } else {
-        // Pods are also missing for a moment when the cluster wakes up.
+        // Pods are also missing for a moment when the cluster wakes up, so a reported refusal is needed too.
         let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
         lacks_pods && errors.any(|error| error.code == POD_NOT_CREATED)
     };
@@ -70,7 +74,8 @@ async fn recorded_or_chosen(
     })
 }
 
-/// `None` for an object of another Etcd. One without an owner is about to be adopted, and its pods may be running.
+/// The defaults that are recorded on an object; `None` if it belongs to another Etcd. An object without an owner counts
+/// as this Etcd's: it is about to get that owner, and its pods may be running.
 fn recorded_on(object: &impl Resource, etcd: &Etcd) -> Option<PodDefaults> {
     let is_own = controller_of(object).is_none() || is_controlled_by(object, etcd);
     let recorded = AppliedState::of(object).pod_defaults;

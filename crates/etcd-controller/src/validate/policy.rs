@@ -24,19 +24,23 @@ use service::clock;
 use self::hosts::review_address;
 use crate::config::Images;
 
-/// Fails if the profile refuses the spec, or that the cluster `is_moving` between the operators.
+/// The largest change that fits into a delta snapshot: `MAX_EVENT_SIZE` in the crate etcd-storage.
+const MAX_REQUEST_BYTES: u64 = 64 << 20;
+
+/// Fails if the profile refuses the spec, or refuses an operator switch while the cluster `is_switching`.
 pub(crate) fn check_spec(
     context: &Context,
     defaults: &Images,
     etcd: &Etcd,
-    is_moving: bool,
+    is_switching: bool,
 ) -> Result<(), Refusal> {
-    review_spec(context, defaults, etcd, is_moving)
+    review_spec(context, defaults, etcd, is_switching)
         .verdict()
         .map(drop)
 }
 
-/// Fails if the profile refuses the folder of a Local store, which only its Secret tells.
+/// Fails if the profile refuses the folder of a Local store. That folder is in the store's Secret, so [`check_spec`]
+/// can't see it.
 pub(crate) fn check_volumes(context: &Context, etcd: &Etcd, volumes: &[Volume]) -> Result<(), Refusal> {
     let mut review = new_review(context, etcd);
     review.host_paths(volumes);
@@ -50,8 +54,8 @@ pub(crate) fn allows_certificates(context: &Context, etcd: &Etcd) -> bool {
     review.verdict().is_ok()
 }
 
-/// The condition `PolicyMet`, for an Etcd that has or had a violation outside the default profile. `error` has the code and the description with which
-/// the reconcile has ended.
+/// The condition `PolicyMet`; `None` unless the Etcd violates the profile, or has the condition already. `error` is the
+/// code and the description with which the reconcile has ended.
 pub(crate) fn condition(
     context: &Context,
     defaults: &Images,
@@ -94,13 +98,18 @@ fn new_review<'a>(context: &'a Context, etcd: &'a Etcd) -> Review<'a> {
     )
 }
 
-fn review_spec<'a>(context: &'a Context, defaults: &Images, etcd: &'a Etcd, is_moving: bool) -> Review<'a> {
+fn review_spec<'a>(
+    context: &'a Context,
+    defaults: &Images,
+    etcd: &'a Etcd,
+    is_switching: bool,
+) -> Review<'a> {
     let (mut review, cluster_domain) = (new_review(context, etcd), &context.platform.cluster_domain);
     review_pods(&mut review, &etcd.spec, defaults);
     review.additions(&Additions::of_members(&etcd.spec));
     review_scheduling(&mut review, &etcd.spec);
     review_metadata(&mut review, &etcd.spec);
-    review_options(&mut review, &etcd.spec.etcd, cluster_domain);
+    review_etcd_options(&mut review, &etcd.spec.etcd, cluster_domain);
     hosts::review_peers(&mut review, &etcd.spec.etcd, cluster_domain);
     hosts::review_certificates(&mut review, etcd, cluster_domain);
     if etcd
@@ -115,7 +124,7 @@ fn review_spec<'a>(context: &'a Context, defaults: &Images, etcd: &'a Etcd, is_m
             "without names, each certificate of the CA may remove members",
         );
     }
-    if is_moving && !context.policy.takeovers {
+    if is_switching && !context.policy.takeovers {
         review.refuse(
             OPERATOR_LABEL,
             "a move from or to etcd-druid needs policy.takeovers",
@@ -202,12 +211,8 @@ fn review_metadata(review: &mut Review<'_>, spec: &EtcdSpec) {
     }
 }
 
-// FOLDED: Options of etcd that name files or hosts, or that would stop the backups.
-
-/// The largest change that a delta snapshot holds: `MAX_EVENT_SIZE` in the crate etcd-storage.
-const MAX_REQUEST_BYTES: u64 = 64 << 20;
-
-fn review_options(review: &mut Review<'_>, config: &EtcdConfig, cluster_domain: &str) {
+/// Reviews the options of etcd that name files or hosts, or that would stop the backups.
+fn review_etcd_options(review: &mut Review<'_>, config: &EtcdConfig, cluster_domain: &str) {
     for (name, value) in &config.extra_options {
         let field = format!("spec.etcd.extraOptions.{name}");
         match name.trim_start_matches("experimental-") {

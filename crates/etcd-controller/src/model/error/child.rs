@@ -20,7 +20,7 @@ pub enum ChildError {
          with druid.gardener.cloud/prepared=true. Otherwise, and for the account default, create the Etcd with another name"
     )]
     UnpreparedAccount(String),
-    /// Finalizers hold an earlier object of the same name.
+    /// An earlier Etcd's object of the same name still has finalizers.
     #[error("the earlier {0} is still being deleted")]
     PredecessorLeft(String),
     /// The pods are those of an unknown program.

@@ -31,7 +31,7 @@ pub enum ValidateError {
         field: &'static str,
         source: api::quantity::InvalidQuantity,
     },
-    /// A setting that the stewards read themselves.
+    /// A setting that the stewards read themselves can't be parsed.
     #[error("spec.{field}: {source}")]
     Setting {
         field: &'static str,
@@ -52,7 +52,8 @@ pub enum ValidateError {
     Addition(#[from] operator::additions::AdditionError),
     #[error("{0}: not a port number")]
     Port(&'static str),
-    /// Snapshots of the new cluster would hide those of the source from its own restores, and retention may delete them.
+    /// Snapshots of the new cluster would hide those of the source from its own restores, and retention may delete
+    /// them.
     #[error(
         "spec.backup.store is the same place as spec.restoreFrom.store, which must only be read: give spec.backup.store \
          a new prefix; or, to go on with the newest backups there, remove spec.restoreFrom"

@@ -1,4 +1,5 @@
-//! Options with which etcd fails only because of what its pod has: TLS for clients, and few files. Pure.
+//! Checks for options that are valid by themselves, but fail in the members' pods: cipher suites that don't suit TLS
+//! for clients, and files that the container lacks. Pure.
 
 use std::path::Path;
 
@@ -48,6 +49,8 @@ pub(crate) fn check(options: &Map<String, Value>, spec: &EtcdSpec) -> Result<(),
     Ok(())
 }
 
+/// Whether etcd's container may have this file. An image that the spec names may have any file outside of the folder of
+/// the certificates.
 fn may_exist(file: &Path, spec: &EtcdSpec) -> bool {
     let Ok(name) = file.strip_prefix(path::ETCD_TLS) else {
         let mounts = spec

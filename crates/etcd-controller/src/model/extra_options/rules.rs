@@ -1,6 +1,6 @@
 //! The rules by which etcd refuses to start: those of `Config.Validate` in its package `server/embed`, and of the
 //! parsers of single options. They are checked before a configuration reaches the pods, because any restart of etcd
-//! takes it up. A test compares them with each version of etcd. Pure.
+//! loads it. A test compares them with each version of etcd. Pure.
 
 use api::{duration::GoDuration, steward::path};
 use serde_json::{Map, Value};

@@ -1,8 +1,16 @@
-//! Decides when a hibernation stops the members again, after a stop that stored no final snapshot. Pure.
+//! Decides when a hibernation stops the members again, after a stop that stored no final snapshot. Each stop is an
+//! outage for the clients, so retries have a backoff. Pure.
 //!
-//! Invariants:
-//! - A stop that ran into its limit isn't repeated for the same spec and Secrets.
+//! # Invariants
+//!
+//! - A stop that timed out isn't repeated for the same spec and Secrets.
 //! - After any other failure, the members serve at least twice as long as they were stopped.
+//!
+//! # Example
+//!
+//! The store refuses the final snapshot after 2 seconds, so the members serve for 10 seconds. After a second such
+//! failure, they serve for 20. The third stop fails after 280 seconds, so the next one comes 560 seconds later. An edit
+//! of the spec ends the wait, and resets the backoff.
 
 use std::time::Duration;
 
@@ -10,11 +18,11 @@ use tokio::time::Instant;
 
 use crate::model::progress::RETRY_AFTER;
 
-/// The pause doubles with each failure, up to this.
+/// The limit of the backoff, which doubles with each failure.
 const MAX_PAUSE: Duration = Duration::from_hours(1);
 
-/// What a person changes to get another attempt. The annotation that requests a reconcile isn't part of it: Gardener sets
-/// that every hour, and it stays while the hibernation is unfinished.
+/// The inputs whose change allows another stop at once. The annotation that requests a reconcile isn't among them:
+/// Gardener sets it every hour, and it stays while the hibernation is unfinished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StopInputs {
     pub(crate) generation: Option<i64>,
@@ -24,9 +32,9 @@ pub(crate) struct StopInputs {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StopFailure {
-    /// The stop ran into its limit. Holds the description for the status.
+    /// The stop has timed out. The text is the description for the status.
     TimedOut(String),
-    /// Holds the cause.
+    /// The snapshot has failed. The text is the cause.
     Failed(String),
 }
 
@@ -35,12 +43,13 @@ pub(crate) struct FailedStop {
     inputs: StopInputs,
     failure: StopFailure,
     at: Instant,
-    /// Unused after a timeout.
+    /// How long the members serve before the next stop. Unused after a timeout.
     pause: Duration,
 }
 
 impl FailedStop {
-    /// A stop that has ended `now`, after `lasted`.
+    /// Records a stop that has `lasted` so long, and has failed `now`. The backoff continues from the `previous`
+    /// failure if that had the same inputs.
     pub(crate) fn new(
         previous: Option<&Self>,
         inputs: StopInputs,

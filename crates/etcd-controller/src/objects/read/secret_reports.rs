@@ -1,5 +1,7 @@
-//! What members report about Secrets. This controller may not watch Secrets, but the kubelets watch those that pods mount,
-//! and etcd refuses a password that is outdated. So a changed report is the sign to read them again.
+//! Notices changes of Secrets through the members' reports.
+//!
+//! This controller may not watch Secrets. But kubelets watch the Secrets that pods mount, and etcd refuses an outdated
+//! password. So when a member reports another hash or a refused login, the Secrets are read again.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -28,7 +30,7 @@ pub(crate) struct SecretReports(PerEtcd<BTreeSet<SecretReport>>);
 
 impl SecretReports {
     /// Whether a member reports something that none did at the last call. The first reports of a cluster don't count.
-    pub(crate) fn has_news(&self, etcd: &Etcd, members: &[Arc<EtcdMember>]) -> bool {
+    pub(crate) fn has_new_report(&self, etcd: &Etcd, members: &[Arc<EtcdMember>]) -> bool {
         let statuses = members.iter().filter_map(|member| member.status.as_ref());
         let reports: BTreeSet<_> = statuses.map(secret_report).collect();
         let before = self

@@ -1,4 +1,5 @@
-//! What stands in the way of a move, and what differs after a takeover. Pure.
+//! Finds the obstacles to a takeover or a hand-back, and what will differ after a takeover. Each is a message for the
+//! condition `TakenOver`. Pure.
 
 use api::{
     labels::{
@@ -38,23 +39,23 @@ pub(crate) const ETCD_3_5: EtcdVersion = EtcdVersion {
     patch: None,
 };
 
-/// Whether an annotation gives its consent.
+/// Whether the annotation `key` is set to `true`.
 pub(crate) fn consents(etcd: &Etcd, key: &str) -> bool {
     etcd.annotations().get(key).is_some_and(|value| value == "true")
 }
 
-/// What exists of a cluster.
+/// The state of a cluster, as far as an operator switch depends on it.
 #[derive(Debug, Default)]
 pub(crate) struct Situation {
     pub(crate) set: Option<StatefulSet>,
     pub(crate) record: Option<Record>,
-    /// Only read for a move, after the StatefulSet.
+    /// The members' pods; empty unless a switch is under way or asked for. They are read after the StatefulSet.
     pub(crate) pods: Vec<Pod>,
     /// The members' ConfigMap. Only known while the pod template is etcd-druid's.
     pub(crate) config: Option<ConfigMap>,
-    /// Why the policy refuses a move, or why the spec of a cluster with etcd-druid's template is invalid.
+    /// Why the policy refuses a switch, or why the spec of a cluster with etcd-druid's template is invalid.
     pub(crate) spec_error: Option<String>,
-    /// What stewards have reported.
+    /// The versions of etcd that stewards have reported; `None` if no member has run under Druid.
     pub(crate) versions: Option<MemberVersions>,
     /// Whether the Etcd or the installation lets a takeover go from etcd 3.4 to 3.5.
     pub(crate) may_upgrade: bool,
@@ -62,7 +63,7 @@ pub(crate) struct Situation {
 }
 
 impl Situation {
-    pub(crate) fn has_their_template(&self) -> bool {
+    pub(crate) fn has_etcd_druid_template(&self) -> bool {
         self.set.as_ref().is_some_and(has_template_of_etcd_druid)
     }
 
@@ -80,9 +81,9 @@ impl Situation {
         Some(record.with_certificates_of(&etcd.spec))
     }
 
-    /// What halts a move in either direction.
+    /// The obstacles that pause a switch in either direction.
     pub(crate) fn interference(&self, etcd: &Etcd) -> Vec<String> {
-        those_that_hold([
+        messages_if([
             (
                 etcd.is_watched_by_etcd_druid(self.now),
                 "etcd-druid has written the status within the last 45 seconds: scale it to 0",
@@ -94,12 +95,13 @@ impl Situation {
         ])
     }
 
-    pub(crate) fn against_takeover(&self, etcd: &Etcd, set: &StatefulSet, record: &Record) -> Vec<String> {
+    /// Why a takeover can't begin; empty if it can.
+    pub(crate) fn takeover_obstacles(&self, etcd: &Etcd, set: &StatefulSet, record: &Record) -> Vec<String> {
         let selector = set
             .spec
             .as_ref()
             .and_then(|spec| spec.selector.match_labels.as_ref());
-        let mut obstacles = those_that_hold([
+        let mut obstacles = messages_if([
             (
                 selector != Some(&labels::of_etcd(&etcd.name_any())),
                 "the StatefulSet has an outdated selector: let a current etcd-druid reconcile the Etcd",
@@ -139,8 +141,11 @@ impl Situation {
         obstacles
     }
 
-    /// Whether the data may be of a later etcd than etcd-druid's pods run. It stays that of 3.4 while one of them is left.
-    pub(crate) fn is_way_back_closed(&self, set: &StatefulSet, record: &Record) -> bool {
+    /// Whether the data may be of a later etcd than etcd-druid's pods run, which makes a hand-back impossible.
+    ///
+    /// A takeover from etcd 3.4 can be reversed as long as one pod of etcd-druid is left: a cluster has the version of
+    /// its oldest member.
+    pub(crate) fn has_outgrown_etcd_druid(&self, set: &StatefulSet, record: &Record) -> bool {
         let stays = |pod: &Pod| is_pod_of_etcd_druid(pod) && pod.metadata.deletion_timestamp.is_none();
         let has_run = replicas(set) > 0 || self.versions.is_some();
         let reported = self.versions.as_ref().map(|versions| versions.highest.release());
@@ -148,7 +153,8 @@ impl Situation {
             || reported.max(template_version(set)) > Some(ETCD_3_5)
     }
 
-    pub(crate) fn against_hand_back(&self, etcd: &Etcd, set: &StatefulSet, record: &Record) -> Vec<String> {
+    /// Why a hand-back can't begin; empty if it can.
+    pub(crate) fn hand_back_obstacles(&self, etcd: &Etcd, set: &StatefulSet, record: &Record) -> Vec<String> {
         let is_idle = is_observed(etcd)
             && etcd.recovery().is_none()
             && i64::from(replicas(set)) == i64::from(etcd.spec.replicas);
@@ -156,9 +162,9 @@ impl Situation {
             etcd.spec.etcd.client_url_tls.as_ref(),
             etcd.spec.etcd.peer_url_tls.as_ref(),
         );
-        let mut obstacles = those_that_hold([
+        let mut obstacles = messages_if([
             (
-                self.is_way_back_closed(set, record),
+                self.has_outgrown_etcd_druid(set, record),
                 "the members have gone to a later etcd than etcd-druid's pods run",
             ),
             (!is_idle, "a change of the spec or a recovery has to end first"),
@@ -185,7 +191,7 @@ impl Situation {
 /// Images in the spec that Druid's pods can't run beside etcd-druid's.
 pub(crate) fn unusable_images(etcd: &Etcd, record: &Record) -> Vec<String> {
     let (own, steward) = (etcd.spec.etcd_image(), etcd.spec.steward_image());
-    those_that_hold([
+    messages_if([
         (
             own.is_some_and(|image| minor_version(image) != Some(ETCD_3_5)),
             "spec.etcd.image is neither etcd-wrapper nor etcd 3.5: remove it",
@@ -197,11 +203,11 @@ pub(crate) fn unusable_images(etcd: &Etcd, record: &Record) -> Vec<String> {
     ])
 }
 
-/// Changes of the spec that the recorded pod template lacks. Without pods they don't matter: etcd-druid makes a new
-/// template when the cluster wakes up.
+/// The obstacle if the spec has changed in fields that the recorded pod template depends on. Without pods that doesn't
+/// matter: etcd-druid makes a new template when the cluster wakes up.
 pub(crate) fn changed_fields(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Option<String> {
     let (now, then) = (&etcd.spec, &record.spec);
-    let fields = those_that_hold([
+    let fields = messages_if([
         (
             now.etcd.client_url_tls != then.etcd.client_url_tls,
             "etcd.clientUrlTls",
@@ -232,10 +238,10 @@ pub(crate) fn changed_fields(etcd: &Etcd, set: &StatefulSet, record: &Record) ->
     })
 }
 
-/// What users notice of this cluster's takeover.
+/// What users will notice of this cluster's takeover.
 pub(crate) fn differences(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Vec<String> {
     let spec = &etcd.spec;
-    those_that_hold([
+    messages_if([
         (
             replicas(set) == 1,
             "the only member is down while its pod is replaced",
@@ -285,6 +291,7 @@ fn minor_version(image: &str) -> Option<EtcdVersion> {
     EtcdVersion::of_image(image).map(EtcdVersion::release)
 }
 
+/// Whether etcd-druid's pods are known to run etcd 3.5.
 fn runs_3_5(etcd: &Etcd, template: &PodTemplateSpec, config: &Map<String, Value>) -> bool {
     let (name, tag) = name_and_tag(image_of(template, "etcd").unwrap_or_default());
     match tag.and_then(EtcdVersion::parse) {
@@ -359,10 +366,11 @@ fn image_of<'a>(template: &'a PodTemplateSpec, name: &str) -> Option<&'a str> {
     container(template.spec.as_ref()?, name)?.image.as_deref()
 }
 
-fn those_that_hold<const N: usize>(statements: [(bool, &str); N]) -> Vec<String> {
+/// The messages whose condition is true.
+fn messages_if<const N: usize>(statements: [(bool, &str); N]) -> Vec<String> {
     statements
         .into_iter()
-        .filter(|(holds, _)| *holds)
+        .filter(|(applies, _)| *applies)
         .map(|(_, text)| text.to_owned())
         .collect()
 }

@@ -1,4 +1,5 @@
-//! Decides whether a cluster stays with its operator or moves, and makes the conditions that say so. Pure.
+//! Decides whether a cluster stays with its operator or switches to the other one, and makes the conditions that say
+//! so. Pure.
 
 use std::time::Duration;
 
@@ -19,32 +20,36 @@ use super::{
 };
 use crate::model::progress::{RESYNC_INTERVAL, RETRY_AFTER};
 
-/// How often obstacles are checked before anybody has asked for the takeover. Not all of them are watched.
+/// How often obstacles are checked while nobody has asked for the takeover. No watch reports some of them.
 const RECHECK_AFTER: Duration = Duration::from_mins(1);
 
+/// Which operator runs a cluster.
 pub(crate) enum Stage {
     /// The cluster is Druid's, and is reconciled as any other.
     Own,
     /// Nothing may be written to the cluster's objects. Look again after this time.
     Watched(Duration),
-    Moving(Box<Move>),
+    /// A takeover or a hand-back is under way, and nothing blocks it.
+    Switching(Box<Move>),
 }
 
 /// A takeover or a hand-back that may take its next step.
 pub(crate) struct Move {
-    /// Its phase is the direction of the move.
+    /// The record of the switch. Its phase gives the direction.
     pub(crate) record: Record,
     pub(crate) set: StatefulSet,
-    /// Whether the snapshot before the move is still to be taken.
+    /// Whether the snapshot before the switch is still to be taken.
     pub(crate) needs_snapshot: bool,
-    /// Whether no pod of the other operator exists, or can still be created.
+    /// Whether no pod of the previous operator exists, or can still be created.
     pub(crate) has_arrived: bool,
 }
 
+/// The stage, and the condition `TakenOver` that reports it.
 type Decision = (Stage, Option<Condition>);
 
+/// Decides on the stage. A switch that is under way comes before any new one, whatever the label asks for.
 pub(crate) fn decide(etcd: &Etcd, seen: &Situation) -> Decision {
-    let wants_back = etcd.wanted_operator() == Some(Operator::EtcdDruid);
+    let wants_hand_back = etcd.wanted_operator() == Some(Operator::EtcdDruid);
     match (&seen.set, &seen.record) {
         _ if etcd.spec.has_external_members() => {
             let message =
@@ -55,12 +60,15 @@ pub(crate) fn decide(etcd: &Etcd, seen: &Situation) -> Decision {
             )
         }
         (Some(set), Some(record)) if record.phase != Phase::TakenOver => under_way(etcd, seen, set, record),
-        (Some(set), _) if seen.has_their_template() && !wants_back => before_takeover(etcd, seen, set),
-        (Some(_), _) if seen.has_their_template() => left_alone(),
-        // Druid's own StatefulSet is missing while its volumes are enlarged.
-        (None, None) if wants_back && !is_complete(etcd) => left_alone(),
-        (Some(set), Some(record)) if wants_back => before_hand_back(etcd, seen, set, record),
-        (Some(_), None) if wants_back => {
+        (Some(set), _) if seen.has_etcd_druid_template() && !wants_hand_back => {
+            before_takeover(etcd, seen, set)
+        }
+        (Some(_), _) if seen.has_etcd_druid_template() => left_alone(),
+        // Without a StatefulSet, the label leaves the Etcd to etcd-druid. A cluster that Druid runs is exempt, because
+        // its StatefulSet is missing for a moment while its volumes are enlarged.
+        (None, None) if wants_hand_back && !is_complete(etcd) => left_alone(),
+        (Some(set), Some(record)) if wants_hand_back => before_hand_back(etcd, seen, set, record),
+        (Some(_), None) if wants_hand_back => {
             let message =
                 "the cluster was never etcd-druid's, or has left etcd 3.5: move the data with a backup";
             (
@@ -74,6 +82,7 @@ pub(crate) fn decide(etcd: &Etcd, seen: &Situation) -> Decision {
                 "the StatefulSet is missing: let etcd-druid create it, or set the label {OPERATOR_LABEL}=druid"
             )],
         ),
+        // The cluster was never etcd-druid's, so it gets no condition.
         (_, None) if etcd.condition(reason::TYPE).is_none() => (Stage::Own, None),
         (set, _) if is_complete(etcd) || set.as_ref().is_some_and(is_settled) => (
             Stage::Own,
@@ -90,7 +99,8 @@ pub(crate) fn decide(etcd: &Etcd, seen: &Situation) -> Decision {
     }
 }
 
-/// The condition `SoleOperator`, if etcd-druid runs beside Druid or has done so. `is_druids` unless the cluster was left to it.
+/// The condition `SoleOperator`, if etcd-druid runs beside Druid or has done so. `is_druids` is false for a cluster
+/// that is left to etcd-druid, which gets no such condition.
 pub(crate) fn sole_operator(etcd: &Etcd, is_druids: bool, now: Timestamp) -> Option<Condition> {
     let (status, why, message) = if is_druids && etcd.is_watched_by_etcd_druid(now) {
         let message =
@@ -107,6 +117,7 @@ pub(crate) fn sole_operator(etcd: &Etcd, is_druids: bool, now: Timestamp) -> Opt
     Some(Condition::new(sole_operator::TYPE, status, why, message))
 }
 
+/// Decides for a cluster of etcd-druid. Obstacles are reported even before the label asks for the takeover.
 fn before_takeover(etcd: &Etcd, seen: &Situation, set: &StatefulSet) -> Decision {
     let Some(record) = seen.new_record(etcd) else {
         return blocked(
@@ -117,14 +128,14 @@ fn before_takeover(etcd: &Etcd, seen: &Situation, set: &StatefulSet) -> Decision
             ],
         );
     };
-    let mut obstacles = seen.against_takeover(etcd, set, &record);
+    let mut obstacles = seen.takeover_obstacles(etcd, set, &record);
     let differences = format!("What will differ: {}", differences(etcd, set, &record).join("; "));
     if !obstacles.is_empty() {
         obstacles.push(differences);
         return blocked(etcd, &obstacles);
     }
     if etcd.wanted_operator() == Some(Operator::Druid) {
-        return moving(seen, set, record, true);
+        return switching(seen, set, record, true);
     }
     let message = format!("the label {OPERATOR_LABEL}=druid starts the takeover. {differences}");
     (
@@ -133,8 +144,9 @@ fn before_takeover(etcd: &Etcd, seen: &Situation, set: &StatefulSet) -> Decision
     )
 }
 
+/// Decides for a cluster that is to be handed back. While there are obstacles, Druid goes on running it.
 fn before_hand_back(etcd: &Etcd, seen: &Situation, set: &StatefulSet, record: &Record) -> Decision {
-    let mut obstacles = seen.against_hand_back(etcd, set, record);
+    let mut obstacles = seen.hand_back_obstacles(etcd, set, record);
     obstacles.extend(seen.spec_error.clone());
     if !obstacles.is_empty() {
         return (
@@ -143,15 +155,12 @@ fn before_hand_back(etcd: &Etcd, seen: &Situation, set: &StatefulSet, record: &R
         );
     }
     // Members that have never served under Druid have no new data, and no steward that could take a snapshot.
-    moving(
-        seen,
-        set,
-        record.with_phase(Phase::HandingBack),
-        seen.versions.is_some(),
-    )
+    let needs_snapshot = seen.versions.is_some();
+    switching(seen, set, record.with_phase(Phase::HandingBack), needs_snapshot)
 }
 
-/// A move goes on without the label, and turns round with the other one.
+/// Decides for a switch that has begun. It continues if the label is removed, and reverses if the label names the other
+/// operator, unless a hand-back has become impossible.
 fn under_way(etcd: &Etcd, seen: &Situation, set: &StatefulSet, record: &Record) -> Decision {
     let mut obstacles = seen.interference(etcd);
     obstacles.extend(changed_fields(etcd, set, record));
@@ -161,21 +170,25 @@ fn under_way(etcd: &Etcd, seen: &Situation, set: &StatefulSet, record: &Record) 
     }
     let phase = match etcd.wanted_operator() {
         Some(Operator::Druid) => Phase::TakingOver,
-        Some(Operator::EtcdDruid) if !seen.is_way_back_closed(set, record) => Phase::HandingBack,
+        Some(Operator::EtcdDruid) if !seen.has_outgrown_etcd_druid(set, record) => Phase::HandingBack,
         _ => record.phase,
     };
-    moving(seen, set, record.with_phase(phase), false)
+    switching(seen, set, record.with_phase(phase), false)
 }
 
-fn moving(seen: &Situation, set: &StatefulSet, record: Record, needs_snapshot: bool) -> Decision {
-    let goes_back = record.phase == Phase::HandingBack;
-    let has_arrived = seen.has_their_template() == goes_back
+fn switching(seen: &Situation, set: &StatefulSet, record: Record, needs_snapshot: bool) -> Decision {
+    let is_hand_back = record.phase == Phase::HandingBack;
+    // Until the StatefulSet's controller has seen the new template, it may still create a pod from the old one.
+    let has_arrived = seen.has_etcd_druid_template() == is_hand_back
         && set
             .status
             .as_ref()
             .is_some_and(|status| status.observed_generation >= set.metadata.generation)
-        && seen.pods.iter().all(|pod| is_pod_of_etcd_druid(pod) == goes_back);
-    let reason = if goes_back {
+        && seen
+            .pods
+            .iter()
+            .all(|pod| is_pod_of_etcd_druid(pod) == is_hand_back);
+    let reason = if is_hand_back {
         reason::HANDING_BACK
     } else {
         reason::TAKING_OVER
@@ -187,7 +200,7 @@ fn moving(seen: &Situation, set: &StatefulSet, record: Record, needs_snapshot: b
         has_arrived,
     };
     (
-        Stage::Moving(Box::new(step)),
+        Stage::Switching(Box::new(step)),
         Some(condition(
             False,
             reason,

@@ -1,4 +1,5 @@
-//! The ConfigMap that says where a cluster moves, and keeps what etcd-druid's pods need for the way back.
+//! The ConfigMap `<etcd>-takeover`. It records the direction of an operator switch, and keeps what etcd-druid's pods
+//! need for a hand-back. Druid can't build that itself, because it depends on etcd-druid's version and settings.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +48,8 @@ impl Record {
         Self::decode(object.0.as_ref().ok()?, etcd)
     }
 
-    /// `None` unless the object is a record of this Etcd. One that comes from a backup of the namespace has no owner.
+    /// Decodes the record; `None` unless it is this Etcd's. An object without an owner is accepted, because one that
+    /// was restored from a backup of the namespace has none.
     pub(crate) fn decode(object: &ConfigMap, etcd: &Etcd) -> Option<Self> {
         let is_own = controller_of(object).is_none() || is_controlled_by(object, etcd);
         serde_json::from_str(object.data.as_ref()?.get(KEY)?)
@@ -62,8 +64,10 @@ impl Record {
         }
     }
 
-    /// The record with the Secrets that a spec names in place of its own. etcd-druid would change nothing else for new
-    /// certificates, and whoever renews them under new names deletes the old ones.
+    /// Replaces the recorded names of the Secrets with certificates by those in `spec`.
+    ///
+    /// Whoever renews certificates under new names deletes the old Secrets, so a pod of the recorded template couldn't
+    /// start. etcd-druid would change nothing else in its template for new certificates.
     pub(crate) fn with_certificates_of(mut self, spec: &EtcdSpec) -> Self {
         let mut spec = spec.clone();
         let (mut wanted, mut recorded) = (secrets_by_volume(&mut spec), secrets_by_volume(&mut self.spec));

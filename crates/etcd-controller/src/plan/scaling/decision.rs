@@ -1,17 +1,17 @@
 //! Decides how many members an Etcd runs next. Pure.
 
-/// What is wanted, and what is there.
+/// The wanted number of members, and the numbers that exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Size {
     /// `spec.replicas` of the Etcd.
     pub(super) wanted: u32,
     /// `spec.replicas` of the StatefulSet, or how many pods may run without one.
     pub(super) running: u32,
-    /// Number of members up to the last one that has an EtcdMember. It outlives the pods while the Etcd hibernates.
+    /// The highest ordinal that has an EtcdMember, plus one. The records outlive the pods while the Etcd hibernates.
     pub(super) recorded: u32,
     /// Whether the members have formed a cluster.
     pub(super) has_formed: bool,
-    /// Whether the members that were to form the cluster have to stop first.
+    /// Whether the initial members have to stop first, because the spec needs another list of them.
     pub(super) must_start_over: bool,
 }
 
@@ -23,16 +23,15 @@ pub(super) enum ScalingStep {
     Remove(u32),
     /// Take a final snapshot, then delete all pods.
     Hibernate,
-    /// The members are just forming a cluster. With fewer of them, it might never have a quorum.
+    /// Refuse the spec: it wants fewer members than are just forming the cluster, which might then never have a quorum.
     Refuse,
 }
 
-/// Members are added together, since etcd accepts one learner at a time anyway, and removed one by one, the last
-/// ordinal first. A cluster that hibernated wakes up with the members that it had.
+/// Chooses the next step towards the wanted size.
 ///
-/// Until the cluster has formed, the number of members that run stays as it is: etcd derives the cluster's ID from the
-/// list of its first members, so with two lists there would be two clusters. If the spec needs another list, all members
-/// stop first.
+/// Members are added together, since etcd accepts only one learner at a time anyway. They are removed one by one, the
+/// last ordinal first. Until the cluster has formed, the number of running members stays as it is, or drops to zero:
+/// see [`super::founders`].
 pub(super) fn next_step(size: Size) -> ScalingStep {
     let present = size.running.max(size.recorded);
     match size.wanted {
@@ -42,6 +41,7 @@ pub(super) fn next_step(size: Size) -> ScalingStep {
         _ if size.must_start_over => ScalingStep::Run(0),
         _ if !size.has_formed && size.running > 0 => ScalingStep::Run(size.running),
         wanted if !size.has_formed || wanted >= present => ScalingStep::Run(wanted),
+        // A hibernated cluster wakes up with all of its members before any is removed: a removal needs a quorum.
         _ if size.running == 0 => ScalingStep::Run(present),
         _ => ScalingStep::Remove(present - 1),
     }

@@ -1,8 +1,11 @@
-//! The members that form a new cluster. etcd derives its ID from their peer URLs, so all have to start with the
-//! same list: with two lists, there would be two clusters, or members that never join. The list is fixed as long
-//! as a pod exists that may have started with it. If the spec needs another one, for example because the members
-//! can't reach each other, all of them stop, and start over. Their stewards discard what etcd has stored if no
-//! cluster has formed.
+//! Decides whether the initial members of a new cluster have to stop and start over.
+//!
+//! etcd derives the cluster ID from the peer URLs of the initial members, so all of them have to start with the same
+//! list. With two lists, there would be a split brain, or members that never join. The list is therefore fixed as long
+//! as a pod exists that may have started with it.
+//!
+//! If the spec needs another list, for example because the members can't reach each other, all of them stop first.
+//! Their stewards discard what etcd has stored if no cluster has formed.
 
 use api::AppliedState;
 
@@ -15,7 +18,7 @@ use crate::{
     observe::Observed,
 };
 
-/// Whether no member may run, because pods are left that have started with another list, or may have.
+/// Whether the StatefulSet has to stay at zero replicas, because pods that may have started with another list are left.
 pub(super) fn must_start_over(seen: &Observed<'_>, cluster: &ValidatedCluster) -> bool {
     if !cluster.is_forming || cluster.wanted_replicas == 0 {
         return false;
@@ -24,9 +27,10 @@ pub(super) fn must_start_over(seen: &Observed<'_>, cluster: &ValidatedCluster) -
     let differs =
         |started: Option<String>, size| started.is_some_and(|list| list != initial_cluster(cluster, size));
     match &cluster.applied {
+        // The pods of the earlier start have to be gone before any new one starts.
         Some(set) if replicas(set) == 0 => may_have_pods,
         Some(set) => differs(AppliedState::of(set).initial_cluster, replicas(set)),
-        // Pods outlive a StatefulSet that was deleted without them.
+        // Pods outlive a StatefulSet that was deleted without them. The ConfigMap still has their list.
         None => {
             let configured = seen.config.as_ref().and_then(cluster_of);
             let started = configured.map(|configured| initial_cluster_of(configured.members));

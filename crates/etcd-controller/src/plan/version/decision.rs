@@ -5,27 +5,28 @@ use crate::model::{
     raft_snapshots::RaftSnapshots,
 };
 
-/// From this minor version of etcd 3 on, running members have to check or prepare their data before an update.
+/// Before an update to this minor version of etcd 3 or a later one, running members have to check or prepare their
+/// data.
 const NEEDS_PREPARATIONS: u32 = 6;
-/// The minor version of etcd 3 that can't read all log entries of the one before the last.
+/// etcd 3.7 panics on WAL entries that members of 3.5 have written. See [`crate::model::raft_snapshots`].
 const NEEDS_RAFT_SNAPSHOTS: u32 = 7;
 
-/// What is wanted, and what is there.
+/// The wanted version, and the versions that the template and the members have.
 #[derive(Debug, Clone)]
 pub(super) struct Situation {
     /// The version in the tag of the wanted image.
     pub(super) wanted: EtcdVersion,
     /// The version in the tag of the image that new pods get; `None` if the tag isn't a version.
     pub(super) applied: Option<EtcdVersion>,
-    /// Whether the members can change to the wanted version. Otherwise it is that of Druid's default image, for which the
-    /// spec isn't rejected.
+    /// Whether the members can change to the wanted version. If not, it comes from Druid's default image: a spec that
+    /// names such a version is rejected by the validation.
     pub(super) can_change: bool,
     pub(super) members: MemberVersions,
     /// How far the members are with the snapshots of their raft logs.
     pub(super) raft_snapshots: Option<RaftSnapshots>,
-    /// Whether there are pods. Not while the Etcd hibernates.
+    /// Whether there are pods. False while the Etcd hibernates.
     pub(super) has_pods: bool,
-    /// Whether there are to be pods.
+    /// Whether `spec.replicas` is above zero.
     pub(super) wants_pods: bool,
     /// Whether the change may be made now: it is requested, or the maintenance window is open.
     pub(super) is_due: bool,
@@ -39,27 +40,30 @@ pub(crate) enum VersionStep {
     Keep,
     /// A cluster that hibernated starts with the old image, so that its members can check or convert their data.
     WakeUp,
-    /// etcd converts its data for an earlier version, which isn't wanted any more.
+    /// Cancel etcd's downgrade, because its target version isn't wanted any more.
     CancelDowngrade,
-    /// The data of a member is still that of a version before the current one: the last update has just ended.
+    /// Wait until the data of all members has the format of the version that they run: the last update has just ended.
     AwaitData,
     /// Have the members store snapshots of their raft logs.
     StoreRaftSnapshots,
     /// Take a snapshot, then apply.
     Update,
-    /// Take back an update that hasn't reached all members: the data of the others hasn't changed.
+    /// Take back an update that hasn't reached all members. etcd hasn't converted its data yet, so no downgrade is
+    /// needed.
     TakeBack,
     /// Take a snapshot, have etcd convert its data, then apply.
     Downgrade,
 }
 
 impl Situation {
-    /// Whether members would read logs that an earlier version has begun.
+    /// Whether this is the update from 3.6 to 3.7, before which the WAL may still have entries of 3.5.
     pub(super) fn needs_raft_snapshots(&self) -> bool {
         let wanted = self.wanted.release();
         wanted.minor == NEEDS_RAFT_SNAPSHOTS && self.members.lowest.next_release() == wanted
     }
 
+    /// Whether the members are storing Raft snapshots. The downgrade that they report then is Druid's means to that
+    /// end, and must not be cancelled yet.
     fn stores_raft_snapshots(&self) -> bool {
         self.has_pods
             && self.wants_pods
@@ -68,6 +72,8 @@ impl Situation {
     }
 }
 
+/// Chooses the next step towards the wanted version. Only minor versions are compared, and the order of the cases
+/// matters.
 pub(super) fn next_step(situation: &Situation) -> VersionStep {
     let (has_pods, wants_pods) = (situation.has_pods, situation.wants_pods);
     let members = &situation.members;
@@ -76,8 +82,8 @@ pub(super) fn next_step(situation: &Situation) -> VersionStep {
     let is_obsolete = |target: EtcdVersion| target.release() != wanted;
     let is_behind = |data: EtcdVersion| data.next_release() < wanted;
     if wanted > applied && members.lowest.release() >= wanted {
-        // No member runs the earlier version. This comes before a downgrade is cancelled: afterwards, that couldn't read
-        // the data any more.
+        // No member runs the earlier version of the template. The template must get the wanted image before a downgrade
+        // is cancelled: afterwards, a pod of the earlier version couldn't read the data.
         VersionStep::Apply
     } else if wanted > applied && situation.stores_raft_snapshots() {
         VersionStep::StoreRaftSnapshots
@@ -88,10 +94,10 @@ pub(super) fn next_step(situation: &Situation) -> VersionStep {
     } else if !situation.can_change {
         VersionStep::Keep
     } else if wanted < applied && members.highest.release() <= wanted {
-        // No member has come to run the later version.
+        // No member has started with the later version, so there is nothing to convert.
         VersionStep::Apply
     } else if wanted > applied && !has_pods && wanted.minor < NEEDS_PREPARATIONS {
-        // The final snapshot has the newest state.
+        // The cluster hibernates, and its final snapshot serves as the snapshot before the update.
         VersionStep::Apply
     } else if !wants_pods || !situation.is_due {
         VersionStep::Keep
@@ -180,7 +186,7 @@ mod tests {
         }
     }
 
-    /// Not even while there are no pods.
+    /// Not even a hibernated cluster gets a version that its members can't change to.
     #[test]
     fn members_keep_their_version_if_they_cannot_change() {
         for has_pods in [true, false] {
@@ -211,7 +217,7 @@ mod tests {
         }
     }
 
-    /// The data follows some seconds after the last member.
+    /// etcd converts its data some seconds after the last member has got the new version.
     #[test]
     fn the_next_update_waits_until_the_data_is_that_of_the_last() {
         let mut situation = situation("3.6.16", "3.6.16", "3.6.16", "3.7.0");
@@ -254,7 +260,7 @@ mod tests {
                 "3.7.0",
                 VersionStep::CancelDowngrade,
             ),
-            // The user changes his mind.
+            // The user takes the edit back.
             (
                 begun,
                 "3.5.0",
