@@ -1,8 +1,20 @@
-//! The second step of a reconcile: has certificates issued or renewed, and reads the Secrets. Certificates expire whatever
-//! becomes of the spec, so this step doesn't depend on that.
+//! The second step of a reconcile: has certificates issued or renewed, and reads the Secrets.
 //!
-//! Certificates of etcd come from the user, from [`cert_manager`], or are [`managed`] by Druid. [`secrets`] builds what the pods
-//! mount. [`druid_ca`] signs the certificates with which controllers and users call the stewards.
+//! Certificates of etcd come from the user, from [`cert_manager`], or are [`managed`] by Druid. [`secrets`] builds what
+//! the pods mount. [`druid_ca`] signs the certificates with which controllers and users call the stewards.
+//!
+//! # Invariants
+//!
+//! - Certificates are renewed even while the spec is invalid, refused or deferred. Otherwise they would expire, and
+//!   take a healthy cluster down.
+//! - Such a renewal uses only the Secrets that the applied spec has named. Otherwise it would apply a part of a spec
+//!   that has to wait.
+//!
+//! # Example
+//!
+//! An Etcd is suspended, and its user renews the certificate in the Secret `server`. The members get it through
+//! [`Certificates::renewal`]. If the user edits the spec to name `server-2` instead, nothing is renewed until that spec
+//! is applied.
 
 pub(crate) mod ca_request;
 pub(crate) mod cert_manager;
@@ -37,17 +49,18 @@ use crate::{
     },
 };
 
+/// The result of this step.
 #[derive(Default)]
 pub(crate) struct Certificates {
     /// The Secrets that the spec names, if they were read. Unless the spec is to be applied, only those for TLS.
     pub(crate) referenced: Option<Referenced>,
-    /// What the members may get even if the rest of the spec isn't applied.
+    /// The certificates that the members may get even if the rest of the spec isn't applied.
     pub(crate) renewal: Option<Tls>,
     /// Whether cert-manager hasn't issued what the spec wants.
     pub(crate) awaits_issuer: bool,
 }
 
-/// What has failed in this step. The target depends on it.
+/// What has failed in this step. The step `target` decides what follows from it.
 #[derive(Default)]
 pub(crate) struct Faults {
     /// Why cert-manager hasn't issued the certificates of a spec that is to be applied.
@@ -62,10 +75,10 @@ pub(crate) async fn certificates(ctx: StepContext<'_>, seen: &Observed<'_>) -> (
     if !applies && !renews {
         return (found, faults);
     }
-    let behind = ctx.caches.client_service(seen.etcd);
-    let behind = behind.and_then(|service| behind_load_balancer(seen.etcd, service));
-    let etcd = behind.as_deref().unwrap_or(seen.etcd);
-    // This comes before the Secrets are read: cert-manager may be about to replace them.
+    let client_service = ctx.caches.client_service(seen.etcd);
+    let extended = client_service.and_then(|service| with_load_balancer_names(seen.etcd, service));
+    let etcd = extended.as_deref().unwrap_or(seen.etcd);
+    // Certificates are requested before the Secrets are read, because cert-manager may be about to replace those.
     if !matches!(seen.mandate, Mandate::Refused(_)) {
         faults.issuer = request_certificates(ctx.operator, etcd).await.err();
         found.awaits_issuer = faults.issuer.is_some();
@@ -90,9 +103,10 @@ pub(crate) async fn certificates(ctx: StepContext<'_>, seen: &Observed<'_>) -> (
     (found, faults)
 }
 
-/// The Etcd with the addresses of its load balancer among the names of its server, if there are any. An issuer may refuse
-/// them, so there the user's list takes their place.
-fn behind_load_balancer(etcd: &Etcd, client_service: Service) -> Option<Box<Etcd>> {
+/// A copy of the Etcd whose server certificate also names the addresses of its load balancer; `None` without a load
+/// balancer or TLS for clients. An issuer may refuse such addresses, so with an issuer they are only added if the user
+/// lists no names.
+fn with_load_balancer_names(etcd: &Etcd, client_service: Service) -> Option<Box<Etcd>> {
     let addresses = client_service.status?.load_balancer?.ingress?.into_iter();
     let mut etcd = Box::new(etcd.clone());
     let tls = etcd.spec.etcd.client_url_tls.as_mut()?;
@@ -104,15 +118,16 @@ fn behind_load_balancer(etcd: &Etcd, client_service: Service) -> Option<Box<Etcd
     Some(etcd)
 }
 
-/// Whether the members use the Secrets that the spec names. Secrets that only a newer spec names must not be used yet,
-/// nor its hosts if the policy refuses them.
+/// Whether certificates may be renewed apart from the spec, because the members use the Secrets that it names already.
+/// Secrets that only a newer spec names must not be used yet, and neither must hosts that the policy refuses.
 fn can_renew(ctx: StepContext<'_>, seen: &Observed<'_>) -> bool {
     let (etcd, applied) = (seen.etcd, seen.config.as_ref());
     let is_in_use = || applied.is_some_and(|applied| renewal::is_possible(etcd, applied));
     seen.is_own && (is_observed(etcd) || (is_in_use() && allows_certificates(ctx.operator, etcd)))
 }
 
-/// Reads the Secrets, adopts those of cert-manager, and creates or renews the certificates that Druid manages.
+/// Reads the Secrets, makes the Etcd an owner of those from cert-manager, and creates or renews the managed
+/// certificates.
 async fn issue(
     ctx: StepContext<'_>,
     etcd: &Etcd,

@@ -1,5 +1,8 @@
-//! Requests to replace CAs. One that somebody has annotated is removed when it is carried out. One that is part of a
-//! manifest would come back with each sync, so it stays, and the Secret of the CAs records that it is fulfilled. Pure.
+//! Decides what to do about an annotation that asks to replace CAs, so that each request is carried out once. Pure.
+//!
+//! An annotation that somebody has set by hand is removed when it is carried out. One that is part of a manifest would
+//! come back with each sync, and replace the CAs again and again. So it stays, and the Secret of the CAs records that
+//! it is fulfilled.
 
 use api::labels::annotation::{
     FULFILLED_OPERATION, OPERATION, OPERATION_DROP_OLD_CA, OPERATION_LEGACY, OPERATION_ROTATE_CA,
@@ -30,7 +33,7 @@ pub(crate) struct Handling {
 }
 
 impl Handling {
-    /// `object` must have its managed fields. `secret` has the CAs.
+    /// Decides on the annotations of `object`, which must have its managed fields. `secret` is the Secret with the CAs.
     pub(crate) fn of(object: &ObjectMeta, secret: Option<&Secret>) -> Self {
         let values = [OPERATION, OPERATION_LEGACY].map(|key| annotation(object, key));
         let (request, value) = REQUESTS

@@ -1,5 +1,5 @@
-//! Requests the certificates of an Etcd from issuers of cert-manager. It stores them in Secrets, and from there on they are
-//! treated like those that a user brings.
+//! Requests the certificates of an Etcd from issuers of cert-manager. cert-manager stores them in Secrets, and from
+//! there on they are treated like certificates that a user brings.
 
 use std::net::IpAddr;
 
@@ -34,7 +34,7 @@ use crate::{
 /// How long before the end of its 90 days a certificate is renewed: every 25 days. cert-manager doesn't issue
 /// certificates again when it renews their CA, and the old CA may expire 30 days later.
 const RENEW_BEFORE: &str = "1560h";
-/// On a Secret: the Certificate for which cert-manager has written it.
+/// The annotation by which a Secret names the Certificate for which cert-manager has written it.
 const CERTIFICATE_NAME: &str = "cert-manager.io/certificate-name";
 
 /// Applies the Certificates that the spec wants, and deletes others. Fails until they are issued.
@@ -114,8 +114,9 @@ pub(crate) async fn own_issued_secrets(
     Ok(())
 }
 
-/// Makes the controller of a Certificate an owner of its Secret, which would otherwise outlive both. It doesn't control
-/// the Secret, because cert-manager may give that role to the Certificate. Returns whether the Secret was changed.
+/// Makes the controller of a Certificate an owner of its Secret, which would otherwise outlive both. The reference
+/// isn't a controller reference, because cert-manager may give that role to the Certificate. Returns whether the Secret
+/// was changed.
 pub(crate) async fn own_secret(
     client: &Client,
     secret: &Secret,

@@ -61,9 +61,9 @@ impl DruidCa {
     /// controllers.
     pub(crate) async fn load_or_create(client: Client, namespace: &str) -> Result<Self, CertificateError> {
         let api = Api::<Secret>::namespaced(client.clone(), namespace);
-        // What the stewards use isn't known yet.
-        let nobody = |_: &CaSet| vec!["all members".to_owned()];
-        let advance = secret::advance(&api, namespace, &nobody).await?;
+        // The stewards' reports aren't known yet, so all count as lagging, and a replacement takes no step.
+        let all_lag = |_: &CaSet| vec!["all members".to_owned()];
+        let advance = secret::advance(&api, namespace, &all_lag).await?;
         let druid_ca = Self {
             applier: Applier::new(client.clone(), FIELD_MANAGER),
             client,
@@ -75,12 +75,13 @@ impl DruidCa {
         Ok(druid_ca)
     }
 
-    /// Takes the next step of a replacement of the CA, if nobody is missing, and renews the certificates of the
-    /// controllers. Returns who is missing.
-    async fn advance(&self, missing: &FindLagging<'_>) -> Result<Vec<String>, CertificateError> {
+    /// Takes the next step of a replacement of the CA if no process is lagging, and renews the certificates of the
+    /// controllers. Returns the lagging processes.
+    async fn advance(&self, find_lagging: &FindLagging<'_>) -> Result<Vec<String>, CertificateError> {
         let api = Api::<Secret>::namespaced(self.client.clone(), &self.namespace);
-        let advance = secret::advance(&api, &self.namespace, missing).await?;
-        // The controllers come first: a new Etcd gets a certificate of the new CA at once.
+        let advance = secret::advance(&api, &self.namespace, find_lagging).await?;
+        // The controllers get the CAs first, because a new Etcd gets a certificate of the new CA as soon as it is
+        // published.
         self.apply_for_controllers(&advance.cas).await?;
         self.cas.send_if_modified(|current| {
             let is_new = current.trusted() != advance.cas.trusted();
@@ -154,8 +155,8 @@ impl DruidCa {
         Ok(())
     }
 
-    /// Renews the certificates of an Etcd's stewards and users where nothing else of the Etcd can be applied: a replacement
-    /// of the CA waits for all stewards. Nothing is created.
+    /// Renews the certificates of an Etcd's stewards and users while nothing else of the Etcd can be applied, because a
+    /// replacement of the CA waits for all stewards. No Secret is created.
     pub(crate) async fn sync_ca_bundle(
         &self,
         etcd: &Etcd,
@@ -179,7 +180,7 @@ impl DruidCa {
             let renewed = secrets::with_certificate(&existing, &ca, &certified);
             self.write(etcd, &renewed, Some(&existing)).await?;
         }
-        // The next `apply_for_cluster` checks the rest.
+        // The empty hash makes the next `apply_for_cluster` check the rest of the Secrets.
         self.remember(&key, String::new(), trusted);
         Ok(())
     }
@@ -193,8 +194,8 @@ impl DruidCa {
         self.checked.set(key, check);
     }
 
-    /// Applies a Secret of an Etcd. `build` gets the existing one. One of an earlier Etcd isn't deleted, because all of
-    /// its content is replaced.
+    /// Applies the Secret that `build` makes from the existing one. A Secret of an earlier Etcd of this name isn't
+    /// deleted first, because all of its content is replaced.
     async fn apply_for_etcd(
         &self,
         etcd: &Etcd,
@@ -239,8 +240,8 @@ impl DruidCa {
     }
 }
 
-/// The Secrets of an Etcd with certificates of the CA. The users' one comes first: when the stewards have followed a
-/// change, their users have it too.
+/// The names of an Etcd's Secrets that Druid's CA signs, with their certificates. The users' Secret comes first, so
+/// that it is up to date by the time the stewards have loaded a change.
 fn of_stewards(etcd: &str, namespace: &str, cluster_domain: &str) -> [(String, CertificateSpec); 2] {
     [
         (

@@ -1,5 +1,7 @@
-//! Makes the certificates that an Etcd leaves to Druid, and renews them. They are in one Secret, under the keys that the
-//! members read. From there on, they are treated like those that a user brings: the members replace them in steps.
+//! Makes and renews the certificates that an Etcd leaves to Druid. See docs/design/0029-managed-cas.md.
+//!
+//! They are in one Secret, under the keys that the members read. From there on, they are treated like certificates that
+//! a user brings: `validate::tls::rotation` passes them on to the members in steps.
 
 use std::net::IpAddr;
 
@@ -68,6 +70,8 @@ pub(crate) async fn renew_managed_tls(
     let mut secret = empty_secret(etcd);
     let name = secret.name_any();
     let existing = referenced.secrets.get(&name);
+    // The CAs of an earlier Etcd of this name are kept only if its volumes still exist, so that its clients keep
+    // access.
     let own = existing.filter(|existing| match ownership(*existing, &secret) {
         Ok(Ownership::Current) => true,
         Ok(Ownership::Predecessor) => owning_claims(existing).next().is_some(),
@@ -101,7 +105,8 @@ pub(crate) async fn renew_managed_tls(
     Ok(())
 }
 
-/// Reads the Etcd again if it has to do with a request: the cache doesn't keep who has set an annotation.
+/// Decides what to do about a request to replace the CAs. The Etcd is read again for that, because the cache drops the
+/// managed fields, which tell who has set the annotation.
 async fn handling(context: &Context, etcd: &Etcd, secret: Option<&Secret>) -> Result<Handling, RequestError> {
     if !has_ca_request(etcd) && secret.and_then(recorded).is_none() {
         return Ok(Handling::default());
@@ -117,7 +122,8 @@ fn empty_secret(etcd: &Etcd) -> Secret {
     }
 }
 
-/// The ports whose certificates Druid makes. Each has a CA of its own: clients must not pass for members.
+/// The ports whose certificates Druid makes. Each has a CA of its own, or any client could join the cluster as a
+/// member.
 fn ports(etcd: &Etcd, cluster_domain: &str) -> Vec<ManagedPort> {
     let (client_tls, peer_tls) = (
         etcd.spec.etcd.client_url_tls.as_ref(),
@@ -221,7 +227,7 @@ fn canonical(host: &str) -> String {
         .map_or_else(|_| host.to_owned(), |address| address.to_string())
 }
 
-/// What the Secret is to contain.
+/// The data of the Secret: the `stored` CAs and certificates, with new ones where those are missing, due or requested.
 fn renewed(
     ports: &[ManagedPort],
     stored: Option<&SecretData>,
@@ -248,18 +254,21 @@ fn renewed(
         } else {
             CaSet::next
         };
-        // The members take these steps one by one.
+        // Both steps may be taken at once here, because `validate::tls::rotation` leads the members through them one by
+        // one.
         let cas = next(next(cas, request, now), request, now);
         insert(port.trusted, &cas.trusted());
         let signing = cas.signing().certified_key();
-        insert(port.ca.0, &signing.certificate);
-        insert(port.ca.1, &signing.key);
+        let (ca_entry, ca_key_entry) = port.ca;
+        insert(ca_entry, &signing.certificate);
+        insert(ca_key_entry, &signing.key);
         for (keys, spec) in &port.certificates {
             let existing = stored(*keys);
             let spec = with_names_in_use(spec, existing.as_ref(), now);
             let certified = cas.current_or_new(existing, &spec, now)?;
-            insert(keys.0, &certified.certificate);
-            insert(keys.1, &certified.key);
+            let (certificate_entry, key_entry) = *keys;
+            insert(certificate_entry, &certified.certificate);
+            insert(key_entry, &certified.key);
         }
     }
     Ok(data)
@@ -288,17 +297,19 @@ fn with_names_in_use(
     spec
 }
 
-// FOLDED: The managed CAs live as long as the data: the members' claims own their Secret beside the Etcd, and Kubernetes deletes
-// FOLDED: it with the last of them. A deletion in the foreground doesn't wait for finalizers, so they are owners all along.
-
 /// The claims that own the Secret now.
 fn owning_claims(secret: &Secret) -> impl Iterator<Item = &OwnerReference> {
     let owners = secret.owner_references().iter();
     owners.filter(|owner| owner.kind == PersistentVolumeClaim::kind(&()))
 }
 
-/// The claims that are to own the Secret. Kubernetes removes the reference to one that is gone, so they are only listed
-/// while that of a member is missing.
+/// The claims that are to own the Secret, beside the Etcd.
+///
+/// The managed CAs have to live as long as the data, so Kubernetes must delete their Secret only with the last claim.
+/// The claims are owners from the start, because a deletion of the Etcd in the foreground doesn't wait for finalizers.
+///
+/// Kubernetes removes the reference to a claim that is gone, so the claims are only listed while a member's is missing
+/// among the owners.
 async fn wanted_claims(
     client: &Client,
     etcd: &Etcd,

@@ -50,8 +50,8 @@ pub(crate) fn client_tls(etcd: &Etcd, tls: &Tls) -> Option<Secret> {
     })
 }
 
-/// The stewards' server certificate, and what else only the stewards may read. The password of their user stays that of
-/// the `existing` Secret.
+/// The Secret with the stewards' server certificate, and whatever else only they may read. The password of their user
+/// in etcd is kept from the `existing` Secret.
 pub(crate) fn steward_tls(
     etcd: &Etcd,
     tls: &Tls,

@@ -1,4 +1,5 @@
-//! Checks the URLs that become a part of etcd's lists of members, which have no way to quote.
+//! Checks the URLs that become part of etcd's lists of members. Those lists have no quoting, so a `,` or `=` in a URL
+//! could add a member.
 
 use api::v1alpha1::{EtcdConfig, HttpUrl};
 

@@ -1,4 +1,5 @@
-//! Whether the databases fit a lower quota. If one didn't, etcd would refuse all writes as soon as it has the quota.
+//! Checks that the databases fit a lower quota. If one didn't, etcd would refuse all writes as soon as it has that
+//! quota.
 
 use api::{quantity, v1alpha1::EtcdMember};
 use k8s_openapi::api::core::v1::ConfigMap;

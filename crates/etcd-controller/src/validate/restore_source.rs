@@ -1,5 +1,5 @@
-//! What the stewards need for `spec.restoreFrom`. Its Secrets may be missing: only a steward finds out whether the source
-//! is still needed, and reports what is wrong with it.
+//! What the stewards need for `spec.restoreFrom`. Its Secrets may be missing: only a steward finds out whether the
+//! source is still needed, and reports what is wrong with it.
 
 use api::{
     steward::RestoreSourceConfig,
@@ -54,7 +54,8 @@ fn store_mounts(store: &StoreSpec, referenced: &Referenced) -> Result<StoreMount
     let host_path = secret.and_then(|secret| text(secret, "hostPath"));
     let mut mounts = StoreMounts::of_store(store, StoreRole::Source, host_path.as_deref())?;
     if name.is_some() && secret.is_none() {
-        // The Secret names the folder. Its deletion must replace no pod, and the default folder may have other backups.
+        // The Secret that names the folder is gone. The applied volume stays, so that no pod is replaced for that. The
+        // default folder is no substitute, because it may have other backups.
         match mounts
             .volumes
             .first()
@@ -83,7 +84,8 @@ fn is_local(store: &StoreSpec) -> bool {
     store.provider() == Ok(Some(StoreProvider::Local))
 }
 
-/// Secrets aren't compared: the source may have credentials that only read.
+/// Whether two stores are the same location. Secrets aren't compared, because the source may have read-only
+/// credentials.
 fn is_same_place(one: &StoreSpec, other: &StoreSpec) -> bool {
     let endpoint = |store: &StoreSpec| {
         Some(

@@ -1,5 +1,5 @@
-//! Parses the settings that the stewards read themselves. All of them start again when a setting changes. If they
-//! couldn't, no pod would be ready, and clients would lose the whole cluster.
+//! Parses the settings that the stewards read themselves. All stewards restart when a setting changes. If they couldn't
+//! parse it, no pod would be ready, and clients would lose the whole cluster.
 
 use std::error::Error;
 

@@ -18,7 +18,7 @@ pub(crate) fn store_mounts(etcd: &Etcd, referenced: &Referenced) -> Result<Store
     let backup = &etcd.spec.backup;
     let mounts = |store: &StoreSpec, role, field| {
         let secret = match store.provider()?.zip(store.secret_name()) {
-            // Running pods would never get the content of these Secrets.
+            // These Secrets must exist even at a wake-up: a pod that starts without them never gets their content.
             Some((StoreProvider::Local | StoreProvider::Ecs, name)) => Some(referenced.secret(field, name)?),
             Some((_, name)) if !wakes_up_with(etcd, referenced, name) => {
                 Some(referenced.secret(field, name)?)
@@ -60,8 +60,8 @@ pub(crate) fn store_mounts(etcd: &Etcd, referenced: &Referenced) -> Result<Store
     Ok(all.with_optional_secrets())
 }
 
-/// Whether the cluster wakes up, and has mounted this Secret before. It may be missing then: etcd serves without it, and
-/// the next reconcile reports it.
+/// Whether the cluster wakes up, and has mounted this Secret before. The Secret may be missing then: etcd serves
+/// without it, and the next reconcile reports it.
 fn wakes_up_with(etcd: &Etcd, referenced: &Referenced, secret: &str) -> bool {
     let hibernated = referenced.stateful_set.as_ref().filter(|set| replicas(set) == 0);
     let volumes = hibernated.and_then(|set| set.spec.as_ref()?.template.spec.as_ref()?.volumes.as_ref());

@@ -1,7 +1,8 @@
 //! Checks the certificates of a cluster, and chooses those that the members can use now. Pure.
 //!
-//! [`material`] collects them from their Secrets, and [`rotation`] and [`peer_switch`] defer what not all members trust yet. The step
-//! [`crate::certificates`] issues them.
+//! [`material`] collects the wanted certificates from their Secrets. [`rotation`] defers those that not all members
+//! would accept yet, and [`peer_switch`] switches TLS between the peers on or off in steps. Issuing certificates is the
+//! job of the step [`crate::certificates`].
 
 pub(crate) mod condition;
 pub(crate) mod material;

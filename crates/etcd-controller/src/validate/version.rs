@@ -7,9 +7,9 @@ use crate::model::{
 };
 
 /// The first patch releases that can work together with the next minor version. Earlier ones of 3.5 make learners of
-/// voters (etcd-io/etcd#19557), and bring members back that were removed (etcd-io/etcd#20967). Those of 3.6 are excluded
-/// by etcd's upgrade guide.
-const WORK_WITH_NEXT: [EtcdVersion; 2] = [
+/// voters (etcd-io/etcd#19557), and bring members back that were removed (etcd-io/etcd#20967). Those of 3.6 are
+/// excluded by etcd's upgrade guide.
+const FIRST_COMPATIBLE_PATCHES: [EtcdVersion; 2] = [
     EtcdVersion {
         major: 3,
         minor: 5,
@@ -41,7 +41,7 @@ pub(crate) fn check_change(running: &MemberVersions, wanted: EtcdVersion) -> Res
         })
     };
     let is_too_early = |version: EtcdVersion| {
-        let first = WORK_WITH_NEXT
+        let first = FIRST_COMPATIBLE_PATCHES
             .into_iter()
             .find(|first| first.release() == version.release())?;
         (version.patch.is_some() && version < first).then_some(first)

@@ -1,4 +1,19 @@
-//! Replaces the CA of this installation while controllers and stewards call each other.
+//! Replaces the CA of this installation while controllers and stewards call each other. See
+//! docs/design/0029-managed-cas.md.
+//!
+//! First all processes trust both CAs, then all get certificates of the new one, and then the old one is dropped.
+//!
+//! # Invariants
+//!
+//! - A step waits until the running stewards report that they have loaded the previous one. Otherwise they and the
+//!   controllers would refuse each other's certificates.
+//! - A step waits for stewards no longer than [`MAX_STEP`]. Otherwise one tenant could keep a stolen CA in use for all.
+//!
+//! # Example
+//!
+//! An annotation asks for a new CA. All stewards report the hash of both CAs within minutes, except that of `main-2`,
+//! whose kubelet doesn't update its files. After an hour, the replacement goes on without it, and the Event
+//! `MembersLeftBehind` says so. The controllers can call that steward again once it has loaded its Secret.
 
 use std::time::Duration;
 
@@ -75,7 +90,7 @@ impl CaReplacement {
             .step()
             .map(|_| self.awaited(&before, Duration::ZERO))
             .unwrap_or_default();
-        let missing = |cas: &CaSet| {
+        let find_lagging = |cas: &CaSet| {
             let mut missing = self.awaited(
                 cas,
                 if cas.trusted() == before.trusted() {
@@ -89,7 +104,7 @@ impl CaReplacement {
             }
             missing
         };
-        let waits_for = self.druid_ca.advance(&missing).await?;
+        let waits_for = self.druid_ca.advance(&find_lagging).await?;
         let after = self.druid_ca.cas();
         if after.trusted() != before.trusted() {
             let progress = progress(&after, &waits_for);
@@ -118,7 +133,7 @@ impl CaReplacement {
         if waited >= MAX_STEP {
             return Vec::new();
         }
-        missing(&self.caches, &self.context.scope, cas, Timestamp::now())
+        lagging_stewards(&self.caches, &self.context.scope, cas, Timestamp::now())
     }
 
     /// Waits until the lagging stewards differ from `waits_for`. Only caches are read.
@@ -134,7 +149,7 @@ impl CaReplacement {
 }
 
 /// The stewards that haven't loaded the current CAs. A steward that has never reported loads them when it starts.
-fn missing(caches: &Caches, scope: &Scope, cas: &CaSet, now: Timestamp) -> Vec<String> {
+fn lagging_stewards(caches: &Caches, scope: &Scope, cas: &CaSet, now: Timestamp) -> Vec<String> {
     let hash = certificates_hash([cas.trusted()]);
     let missing = caches.all_members().filter(|member| {
         let has_loaded = match &member.0 {
@@ -161,6 +176,7 @@ fn is_foreign(caches: &Caches, scope: &Scope, member: &Guarded<EtcdMember>) -> b
     etcd.is_some_and(|etcd| !scope.contains(&*etcd))
 }
 
+/// Whether the member's steward may be running: its Etcd doesn't hibernate, and its last heartbeat is recent.
 fn may_run(caches: &Caches, member: &Guarded<EtcdMember>, now: Timestamp) -> bool {
     let namespace = member.namespace_any();
     let etcd = member

@@ -1,5 +1,5 @@
-//! The Secret `druid-ca`: the CA of this installation with its key, and all that are trusted. It is the whole state
-//! of a replacement, which continues from there after a crash.
+//! The Secret `druid-ca`, which has the CA of this installation with its key, and all CAs that are trusted. It is the
+//! whole state of a replacement, which therefore continues after a crash.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ use crate::{
     },
 };
 
-/// Names that a message lists. There may be thousands.
+/// How many lagging processes a message names. There may be thousands.
 const MAX_NAMES: usize = 5;
 
 /// Finds the processes that haven't loaded the given CAs yet.
@@ -42,12 +42,12 @@ pub(super) struct Advance {
     pub(super) waits_for: Vec<String>,
 }
 
-/// Takes the next step of a replacement if nobody is missing. Creates a CA if there is none, or if it has to be
-/// replaced. If two replicas do so at the same time, the first one wins.
+/// Takes the next step of a replacement if no process is lagging. Creates a CA if there is none, or if it has to be
+/// replaced. If two replicas race, an optimistic lock lets the first one win, and the other one starts again.
 pub(super) async fn advance(
     api: &Api<Secret>,
     namespace: &str,
-    missing: &FindLagging<'_>,
+    find_lagging: &FindLagging<'_>,
 ) -> Result<Advance, CertificateError> {
     loop {
         let now = Timestamp::now();
@@ -63,12 +63,12 @@ pub(super) async fn advance(
         let stored = secret.as_ref().and_then(certified_key);
         let trusted = trusted(api, secret.as_ref()).await?;
         let mut cas = CaSet::renewed(stored, &trusted, request, now)?;
-        let mut waits_for = missing(&cas);
+        let mut waits_for = find_lagging(&cas);
         if waits_for.is_empty() {
             let before = cas.step();
             cas = cas.next(request, now);
             if cas.step() != before {
-                waits_for = missing(&cas);
+                waits_for = find_lagging(&cas);
             }
         }
         let is_done = request != Some(CaRequest::DropOld) || cas.step().is_none();
@@ -165,7 +165,8 @@ impl WantedSecret {
         match result {
             Ok(_) => Ok(true),
             Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
-            // A Secret that can't be created has no namespace. To try that again at once wouldn't help.
+            // The Secret was deleted meanwhile. For a creation, 404 means that the namespace is missing, so a retry
+            // wouldn't help.
             Err(kube::Error::Api(status)) if status.is_not_found() && existing.is_some() => Ok(false),
             Err(source) => Err(failed(action, name, source)),
         }

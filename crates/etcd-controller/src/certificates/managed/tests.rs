@@ -76,7 +76,7 @@ fn certificates_have_all_names_of_the_members() {
     }
 }
 
-/// Also if only the certificates are renewed.
+/// The names are also there if only the certificates are renewed.
 #[test]
 fn hosts_of_additional_urls_stay() {
     let mut config = all();
@@ -153,7 +153,7 @@ fn replaced_authorities_of_peers_are_trusted_for_a_week() {
     }
 }
 
-/// Some read their files only when they start.
+/// Some clients read their files only when they start.
 #[test]
 fn clients_have_a_week_for_the_new_authority_and_another_for_their_certificate() {
     let first = renew(None, None, 0);

@@ -1,4 +1,4 @@
-//! The hosts that members connect to, the names in their certificates, and who signs those.
+//! Reviews the hosts that members connect to, the names in their certificates, and the issuers that sign those.
 
 use std::net::Ipv6Addr;
 
@@ -33,7 +33,7 @@ pub(super) fn review_peers(review: &mut Review<'_>, config: &EtcdConfig, cluster
     }
 }
 
-/// Requires `host:port` to be in the Etcd's namespace, or listed.
+/// Requires the host in `address` to be a Service in the Etcd's namespace, or listed in the policy.
 pub(super) fn review_address(review: &mut Review<'_>, field: &str, address: &str, cluster_domain: &str) {
     let services = format!(".{}.svc", review.namespace);
     if let Some(host) = plain_host(review, field, address)

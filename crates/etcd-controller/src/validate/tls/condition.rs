@@ -25,19 +25,19 @@ use crate::{
     pki::check::{Bundle, CertificateFault, CertificateRole, Leaf, has_private_key},
 };
 
-/// A certificate is about to expire if less than a tenth of its validity is left, but not earlier than this.
+/// A certificate is about to expire when less than a tenth of its validity is left, and less than this.
 const MAX_NOTICE_SECONDS: i64 = 14 * 24 * 60 * 60;
 
 const SKIP_IS_IGNORED: &str = "etcd 3.5 ignores spec.etcd.peerUrlTls.skipClientSANVerification, and checks the names of \
                                its peers: remove the field, or use etcd 3.6";
 
-/// Certificates of one port, and what that of its server must be valid for.
+/// The certificates of one port, and what its server certificate must be valid for.
 struct PortRequirements {
     sources: PortSources,
     role: CertificateRole,
     hosts: Vec<String>,
-    /// Members accept each other only if a name in the certificate leads to the address of the other, or is that of the
-    /// address.
+    /// Whether etcd checks a connecting peer's address: a name in the certificate has to resolve to that address, or
+    /// match its reverse lookup.
     looks_up_names: bool,
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
             faults.extend(checked.map_err(still_used).err());
         }
     }
-    // The gravest one gives the reason.
+    // The gravest fault comes first, and gives the condition its reason.
     faults.sort();
     let found = if let Some((fault, _)) = faults.first() {
         let mut texts: Vec<_> = faults.iter().map(|(_, text)| text.clone()).collect();
@@ -135,7 +135,8 @@ fn wants_skip(etcd: &Etcd) -> bool {
     peer_tls.and_then(|tls| tls.skip_client_san_verification) == Some(true)
 }
 
-/// Whether `skipClientSANVerification` is set in vain: before 3.6, etcd's configuration file has no such option.
+/// Whether `skipClientSANVerification` is set but has no effect: before 3.6, etcd's configuration file has no such
+/// option.
 pub(super) fn is_skip_ignored(etcd: &Etcd) -> bool {
     let wanted = etcd.spec.etcd.image.as_deref().and_then(EtcdVersion::of_image);
     let mut versions = [wanted, EtcdVersion::running(etcd)].into_iter().flatten();
@@ -245,7 +246,7 @@ fn check(
     by_ca.map_err(|(found, text)| fault((found, format!("is signed by a CA that {text}"))))
 }
 
-/// When the other side accepts the certificate.
+/// Checks the certificate's key, CA, usage and names. Returns the period in which the other side accepts it.
 fn check_use(
     certificate: &Bundle,
     leaf: &Leaf<'_>,

@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// The certificates that the members can have now, on their way to those that the spec names.
+/// The certificates that the members can have now. During a replacement, they differ from those that the spec names.
 pub(crate) fn tls_material(etcd: &Etcd, referenced: &Referenced) -> Result<Tls, ValidateError> {
     let config = &etcd.spec.etcd;
     let peer = config.peer_url_tls.as_ref();
@@ -56,9 +56,9 @@ pub(crate) fn tls_material(etcd: &Etcd, referenced: &Referenced) -> Result<Tls, 
     Ok(tls)
 }
 
-/// Certificates of etcd, under the keys of [`tls`]. While TLS is being disabled, the spec has none any more, and the copies
-/// that were applied before are kept: for the peers until `peer_tls` is off, for clients until no etcd serves them with
-/// TLS.
+/// Certificates of etcd, under the keys of [`tls`]. While TLS is being disabled, the spec has none any more, and the
+/// copies that were applied before are kept: for the peers until `peer_tls` is off, for clients until no etcd serves
+/// them with TLS.
 fn etcd_tls(etcd: &Etcd, referenced: &Referenced, peer_tls: PeerTls) -> Result<SecretData, ValidateError> {
     let mut data = SecretData::new();
     if let Some(port) = of_client_port(etcd) {
@@ -136,8 +136,8 @@ impl Referenced {
         Ok(data)
     }
 
-    /// What the members keep in a renewal if the sources of a port lack something: what was applied last, if it is
-    /// complete.
+    /// The applied certificates of a port, which a renewal keeps if the port's source Secrets are incomplete. `None`
+    /// outside of a renewal, or if the applied ones are incomplete too.
     fn kept(&self, etcd: &Etcd, port: &PortKeys) -> Option<SecretData> {
         let applied = self.secrets.get(&names::etcd_tls_secret(&etcd.name_any()))?;
         if !self.is_renewal || !is_controlled_by(applied, etcd) {

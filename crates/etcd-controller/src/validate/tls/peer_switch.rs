@@ -1,7 +1,22 @@
-//! Switches TLS between the peers of a running cluster on or off, without an outage. The cluster records the URL of each
-//! member with its scheme, and a peer without certificates can't reach one that asks for them. So there is a step in
-//! between, in which all members have their certificates and serve without TLS. Whoever has certificates reaches peers
-//! of both kinds, so the members can be switched one after the other.
+//! Decides how the members serve their peers next, so that TLS between them is switched on or off without an outage.
+//! See docs/design/0023-switching-peer-tls.md.
+//!
+//! A member without certificates can't connect to a peer that serves with TLS. Restarting the members one by one with
+//! the new setting would therefore partition the cluster. So there is a state in between, [`PeerTls::Prepared`], in
+//! which a member has certificates but serves without TLS. It can connect to peers of both kinds.
+//!
+//! # Invariants
+//!
+//! - A formed cluster never goes directly from `Off` to `On`, or back.
+//! - It leaves `Prepared` only when every member runs with that configuration. Together, this means that no member is
+//!   `Off` while another one is `On`, which could cost the quorum.
+//!
+//! # Example
+//!
+//! A user adds `peerUrlTls` to three members. The configuration becomes `Prepared`, and they restart one at a time.
+//! `main-2` is down, so it stays at that. When `main-2` is back and reports the new hash, the configuration becomes
+//! `On`. Each steward then updates its member's peer URL to `https`, and restarts etcd. Meanwhile the members that
+//! still serve `http` reach the others with their certificates.
 
 use api::{
     capability::Capability,
@@ -15,7 +30,7 @@ use crate::{
     objects::read::dereference::Referenced,
 };
 
-/// How the members serve their peers next.
+/// How the members serve their peers next. A cluster that hasn't formed gets the wanted state at once.
 pub(super) fn next(etcd: &Etcd, referenced: &Referenced) -> PeerTls {
     let wanted = wanted(etcd);
     let applied = referenced
@@ -25,6 +40,7 @@ pub(super) fn next(etcd: &Etcd, referenced: &Referenced) -> PeerTls {
         .lacked_by(&referenced.formed_members)
         .is_none();
     match applied.map(|cluster| (PeerTls::of(&cluster), cluster)) {
+        // A steward is too old for the switch, so nothing changes until its pod is replaced.
         Some((current, _)) if !can_switch => current,
         Some((current, cluster)) if current != wanted => {
             let is_prepared = current == PeerTls::Prepared && all_members_run(referenced, &cluster);
@@ -41,8 +57,10 @@ pub(super) fn wanted(etcd: &Etcd) -> PeerTls {
     }
 }
 
-/// Whether the etcd of every member runs with its applied configuration. The hashes are computed from that
-/// configuration: the cached EtcdMembers may not have the newest ones yet.
+/// Whether the etcd of every member runs with the applied configuration, and isn't about to restart with another one.
+///
+/// The expected hashes are computed from the ConfigMap, because the hashes that the cached EtcdMembers want may be
+/// stale.
 fn all_members_run(referenced: &Referenced, cluster: &ClusterConfig) -> bool {
     let files = referenced
         .applied_config
@@ -56,10 +74,12 @@ fn all_members_run(referenced: &Referenced, cluster: &ClusterConfig) -> bool {
             etcd_config_hash(&options),
         );
         let status = record.status.as_ref()?;
-        // After a switch was taken back, the member may have this hash still, and be about to carry the switch out.
+        // This guards against a race after a switch was taken back. The member may still report the hash of `Prepared`,
+        // but have announced its restart for the switch, or have a record that still asks for it.
         let restarts = find_condition(&status.conditions, RESTARTING).is_some_and(Condition::is_true);
         let stays = record.wants_config(&hash) && !restarts;
-        // The data of a learner may not have its own URL yet, by which it would keep its scheme.
+        // A member that restarts keeps the scheme that its data has recorded for it. A learner's data may not have that
+        // URL yet.
         let votes = status.role != Some(MemberRole::Learner);
         Some(votes && stays && *status.observed_config_hash.as_ref()? == hash)
     };
@@ -132,7 +152,7 @@ mod tests {
     #[test]
     fn a_running_cluster_is_prepared_before_it_is_switched() {
         use PeerTls::{Off, On, Prepared};
-        for (wanted, applied, updated, expected) in [
+        for (wants_tls, applied, updated_members, expected) in [
             (false, Off, 3, Off),
             (true, Off, 3, Prepared),
             (true, Prepared, 0, Prepared),
@@ -146,14 +166,14 @@ mod tests {
             (false, Prepared, 3, Off),
         ] {
             let referenced = Referenced {
-                formed_members: members(updated),
+                formed_members: members(updated_members),
                 applied_config: Some(config(applied)),
                 ..Referenced::default()
             };
             assert_eq!(
-                next(&etcd(wanted), &referenced),
+                next(&etcd(wants_tls), &referenced),
                 expected,
-                "{wanted} {applied:?} {updated}"
+                "{wants_tls} {applied:?} {updated_members}"
             );
         }
     }

@@ -16,12 +16,12 @@ use crate::{
     objects::read::dereference::cluster_of,
 };
 
-/// Secrets are remembered for this long, so an earlier reconcile wouldn't read them.
+/// Secrets are cached for this long, so an earlier reconcile wouldn't read them again.
 const MIN_REREAD_INTERVAL: Duration = Duration::from_secs(10);
 /// How often Secrets are read once a certificate has expired, which may stay so for good.
 const EXPIRED_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The Etcd without anything that its certificates don't depend on, and that may be invalid.
+/// A copy of the Etcd with only the fields that its certificates depend on. The other fields may be invalid.
 pub(crate) fn only_tls_settings(etcd: &Etcd) -> Etcd {
     let (config, backup) = (&etcd.spec.etcd, &etcd.spec.backup);
     Etcd {
@@ -60,16 +60,17 @@ pub(crate) fn sources(etcd: &Etcd) -> String {
     ))
 }
 
-/// Whether the members have their certificates from the Secrets that the spec names, by the configuration that was
-/// applied last. While TLS between the peers is being switched, their certificates change together with that.
+/// Whether the certificates can be renewed without applying the spec: the `applied` configuration has them from the
+/// same Secrets that the spec names. Not while TLS between the peers is being switched, because the certificates change
+/// together with the configuration then.
 pub(crate) fn is_possible(etcd: &Etcd, applied: &ConfigMap) -> bool {
     let peer_tls = cluster_of(applied).map(|cluster| PeerTls::of(&cluster));
     applied.annotations().get(annotation::CERTIFICATE_SOURCES) == Some(&sources(etcd))
         && peer_tls == Some(peer_switch::wanted(etcd))
 }
 
-/// When to look for renewed certificates: after a quarter of the time until the first expiry, which leaves the rest
-/// for the way to the members. `None` if the regular interval is shorter. Times are in seconds since 1970.
+/// When to look for renewed certificates: after a quarter of the time until the first expiry, which leaves enough time
+/// to deliver them to the members. `None` if the regular interval is shorter. Times are in seconds since 1970.
 pub(crate) fn reread_after(expiries: impl IntoIterator<Item = i64>, now: i64) -> Option<Duration> {
     let interval = |expiry: i64| {
         let left = u64::try_from(expiry.saturating_sub(now));

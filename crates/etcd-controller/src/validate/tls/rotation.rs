@@ -1,10 +1,28 @@
-//! Replaces the certificates of a running cluster without an outage. etcd reads its certificate again for each connection,
-//! but the CAs that it trusts only when it starts. If a CA and the certificates that it has signed changed at once,
-//! members that have restarted and members that haven't would refuse each other. So the members first trust both CAs,
-//! then get the new certificates, and then drop the old CA.
+//! Decides which certificates and CAs the members get, so that they are replaced without an outage. See
+//! docs/design/0027-replacing-cas.md.
 //!
-//! All state is in the Secret that was applied last, and in what the members report: a replacement continues after a
-//! crash between any two steps, and can be changed or taken back at any time.
+//! etcd reads its certificate again for each connection, but the CAs that it trusts only when it starts. If a CA and
+//! the certificates that it has signed changed at once, members that have restarted and members that haven't would
+//! refuse each other, and the quorum would be lost.
+//!
+//! All state is in the Secret that was applied last, and in the hashes that the members report. So a replacement
+//! continues after a crash between any two steps, and can be changed or taken back at any time.
+//!
+//! # Invariants
+//!
+//! - The members get a certificate only when every etcd has loaded its CA. The exception is an old certificate that is
+//!   unusable, or expires within the hour, because waiting would cause an outage too.
+//! - An old CA stays trusted as long as it is valid and a member may present a certificate that needs it.
+//! - A new certificate that doesn't match its key or its CA, or lacks a needed host that the old one has, isn't used
+//!   while the old one works.
+//!
+//! # Example
+//!
+//! The members trust the CA `A`, and have a certificate of it. A user replaces both at once with the CA `B` and its
+//! certificate. First the members get both CAs and keep the old certificate ([`RotationStep::Trust`]), and restart one
+//! at a time. When all report the hash of both CAs, they get the new certificate ([`RotationStep::Replace`]). When all
+//! report that, they get only `B` ([`RotationStep::Load`]), and restart once more. If `main-2` is down, the replacement
+//! waits for it at the current step.
 
 use std::ops::Range;
 
@@ -22,11 +40,10 @@ use crate::{
     pki::check::{Bundle, CertificateRole},
 };
 
-/// How long before the old certificates expire the new ones are applied although members may refuse them, in
-/// seconds.
-const LAST_MOMENT: i64 = 60 * 60;
+/// This many seconds before the old certificates expire, the new ones are applied even if members may refuse them.
+const FORCE_BEFORE_EXPIRY: i64 = 60 * 60;
 
-/// Keys of the applied Secret for one port of etcd.
+/// The keys under which the applied Secret has the CAs and certificates of one port.
 pub(super) struct PortKeys {
     cas: &'static str,
     /// The Secret's keys for each certificate and its private key, and the certificate's role.
@@ -64,19 +81,20 @@ struct MembersUpdated {
     certificates: bool,
 }
 
-/// Replaces the wanted certificates by those that the members can have now.
+/// Replaces the wanted certificates in `tls` by those that the members can have now, and sets `tls.rotation`.
 pub(super) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
     let is_own = |secret: &&Secret| referenced.has_formed(etcd) && is_controlled_by(*secret, etcd);
     let applied = tls.applied.as_ref().filter(is_own);
+    // A new cluster, or one without applied certificates, can get the wanted ones at once.
     let Some(applied) = applied.and_then(|secret| secret.data.as_ref()) else {
         return;
     };
     let cluster = referenced.applied_cluster();
     if cluster.as_ref().is_some_and(|cluster| cluster.members.is_empty()) {
-        // No etcd runs, and all will start with the same files.
+        // The cluster hibernates, and all members will start with the same files.
         return;
     }
-    // Nobody uses what is left of a port without TLS.
+    // A port without TLS needs no steps, even if the Secret still has certificates for it.
     let serves_clients = cluster.as_ref().is_none_or(|cluster| cluster.client_tls)
         || referenced
             .formed_members
@@ -85,7 +103,7 @@ pub(super) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
     let serves_peers = cluster
         .as_ref()
         .is_none_or(|cluster| PeerTls::of(cluster) != PeerTls::Off);
-    // While the configuration is unknown, nobody is known to have updated.
+    // An unknown configuration has no members, so `all_have` is false, and the replacement waits.
     let cluster = cluster.unwrap_or_default();
     let members = Members::of(&cluster, referenced);
     let loaded = cas_hash(applied, cluster.client_tls, PeerTls::of(&cluster));
@@ -96,7 +114,7 @@ pub(super) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
     let now = referenced.read_at.as_second();
     let [clients, mut peers] = condition::hosts(etcd);
     if tls.skip_peer_san_verification && !condition::is_skip_ignored(etcd) {
-        // One shows whether the name is right, and etcd doesn't compare the names with addresses.
+        // etcd doesn't compare the peers' names with their addresses then, so checking one host is enough.
         peers.truncate(1);
     }
     let ports = [
@@ -105,8 +123,10 @@ pub(super) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
     ];
     let ports = ports.into_iter().filter(|(is_used, ..)| *is_used);
     let steps = ports.filter_map(|(_, port, hosts)| port.stage(applied, &mut tls.etcd, &hosts, updated, now));
+    // The ports advance independently, and the one that is furthest behind is reported.
     let step = steps.min();
 
+    // Even with the wanted files, the replacement isn't complete until every etcd has restarted with the final CAs.
     let loaded = cas_hash(&tls.etcd, tls.client, tls.peer);
     let is_outdated = |status: &EtcdMemberStatus| loaded_cas(status).is_some_and(|hash| hash != loaded);
     let step = step.or_else(|| members.any(is_outdated).then_some(RotationStep::Load));
@@ -122,7 +142,7 @@ pub(super) fn stage(etcd: &Etcd, referenced: &Referenced, tls: &mut Tls) {
 /// The members of the configuration that was applied last, and what they report.
 struct Members<'a>(Vec<(&'a str, Option<&'a EtcdMemberStatus>)>);
 
-/// The hash of something that a member uses.
+/// Reads from a member's status the hash of its CAs, or of its certificates.
 type Report = fn(&EtcdMemberStatus) -> Option<&str>;
 
 impl<'a> Members<'a> {
@@ -171,7 +191,7 @@ fn used_certificates(status: &EtcdMemberStatus) -> Option<&str> {
     status.observed_certificates_hash.as_deref()
 }
 
-/// What members report that have loaded the CAs in `data`, as their configuration names them.
+/// The hash that a member reports once it has loaded the CAs in `data`. Only the ports with TLS count.
 fn cas_hash(data: &SecretData, client_tls: bool, peer_tls: PeerTls) -> String {
     let client = client_tls.then_some(tls::CLIENT_CA);
     let peer = (peer_tls != PeerTls::Off).then_some(tls::PEER_CA);
@@ -179,7 +199,7 @@ fn cas_hash(data: &SecretData, client_tls: bool, peer_tls: PeerTls) -> String {
     certificates_hash(keys.filter_map(|key| data.get(key)).map(|value| &value.0))
 }
 
-/// What members report that use the certificates in `data`.
+/// The hash that a member reports once it uses the certificates in `data`.
 fn used_hash(data: &SecretData) -> String {
     let values = tls::CERTIFICATES.iter().filter_map(|key| data.get(*key));
     certificates_hash(values.map(|value| &value.0))
@@ -192,8 +212,8 @@ impl PortKeys {
         certificates.chain([self.cas])
     }
 
-    /// Changes `wanted` to what the members can have now. `None` if that is all. `hosts` are those that servers need in
-    /// their certificates.
+    /// Changes this port's keys in `wanted` to what the members can have now. Returns the step of the replacement, or
+    /// `None` if they can have all that is wanted. `hosts` are the names that servers need in their certificates.
     fn stage(
         &self,
         applied: &SecretData,
@@ -206,8 +226,14 @@ impl PortKeys {
             PortCertificates::read(self, applied)?,
             PortCertificates::read(self, wanted)?,
         );
-        new.hosts = hosts.iter().filter(|host| old.serve(host)).cloned().collect();
-        new.leads_to_hosts = hosts.len() > 1 && old.lead_to(hosts);
+        // The new certificates only have to cover what the old ones do. A host that both lack is no reason to refuse
+        // them.
+        new.hosts = hosts
+            .iter()
+            .filter(|host| old.are_valid_for(host))
+            .cloned()
+            .collect();
+        new.must_resolve_to_hosts = hosts.len() > 1 && old.resolve_to(hosts);
         let next = next(&old, &new, updated, now);
         let cas = new.cas.and(&next.old_cas);
         let step = if next.replaces && next.old_cas.is_empty() {
@@ -219,9 +245,9 @@ impl PortKeys {
         } else {
             Some(RotationStep::Trust)
         };
-        let has_same = cas.contains(&old.cas) && old.cas.contains(&cas);
-        if has_same && !cas.is_empty() {
-            // Another order or comment isn't worth a restart.
+        let has_same_cas = cas.contains(&old.cas) && old.cas.contains(&cas);
+        if has_same_cas && !cas.is_empty() {
+            // The applied file is kept, because another order or comment in it would restart every etcd for nothing.
             copy(applied, wanted, self.cas);
         } else if !next.old_cas.is_empty() {
             let pem = ByteString(cas.to_pem().into_bytes());
@@ -243,7 +269,7 @@ fn copy(from: &SecretData, to: &mut SecretData, key: &str) {
     }
 }
 
-/// The certificates of a port, and whom its users trust.
+/// The certificates of a port, and the CAs that both sides of its connections trust.
 struct PortCertificates {
     cas: Bundle,
     /// The certificates, with their private keys and roles.
@@ -251,7 +277,7 @@ struct PortCertificates {
     /// The hosts that server certificates must be valid for.
     hosts: Vec<String>,
     /// Whether the names in peer certificates must also resolve to `hosts`.
-    leads_to_hosts: bool,
+    must_resolve_to_hosts: bool,
 }
 
 impl PortCertificates {
@@ -265,11 +291,12 @@ impl PortCertificates {
             cas: Bundle::new(&data.get(port.cas)?.0),
             certificates: certificates.collect::<Option<_>>()?,
             hosts: Vec::new(),
-            leads_to_hosts: false,
+            must_resolve_to_hosts: false,
         })
     }
 
-    /// Whether someone who trusts `cas` accepts all certificates.
+    /// Whether the certificates work at the time `now` for someone who trusts `cas`: each matches its key and its role,
+    /// is signed by one of `cas`, is valid, and covers the hosts.
     fn fit(&self, cas: &Bundle, now: i64) -> bool {
         let are_accepted = self.certificates.iter().all(|(certificate, key, role)| {
             let leaf = certificate.leaf();
@@ -277,19 +304,19 @@ impl PortCertificates {
             let accepted = certificate.accepted_by(cas);
             is_usable && accepted.is_some_and(|accepted| accepted.contains(&now))
         });
-        let are_found = !self.leads_to_hosts || self.lead_to(&self.hosts);
-        are_accepted && are_found && self.hosts.iter().all(|host| self.serve(host))
+        let are_found = !self.must_resolve_to_hosts || self.resolve_to(&self.hosts);
+        are_accepted && are_found && self.hosts.iter().all(|host| self.are_valid_for(host))
     }
 
-    /// Whether peers accept the certificates from these hosts.
-    fn lead_to(&self, hosts: &[String]) -> bool {
+    /// Whether etcd accepts the peer certificates from members that connect from these hosts.
+    fn resolve_to(&self, hosts: &[String]) -> bool {
         self.certificates.iter().all(|(certificate, _, role)| {
             *role != CertificateRole::Peer || certificate.leaf().is_some_and(|leaf| leaf.leads_to(hosts))
         })
     }
 
     /// Whether the certificates of servers are valid for a host.
-    fn serve(&self, host: &str) -> bool {
+    fn are_valid_for(&self, host: &str) -> bool {
         self.certificates.iter().all(|(certificate, _, role)| {
             *role == CertificateRole::Client || certificate.leaf().is_some_and(|leaf| leaf.is_valid_for(host))
         })
@@ -304,8 +331,8 @@ impl PortCertificates {
         validities.min_by_key(|validity| validity.end)
     }
 
-    /// Whether a certificate can't do without one of `cas`.
-    fn need(&self, cas: &Bundle, others: &Bundle) -> bool {
+    /// Whether some certificate is signed by one of `cas`, and by none of `others`.
+    fn depend_on(&self, cas: &Bundle, others: &Bundle) -> bool {
         self.certificates.iter().any(|(certificate, ..)| {
             certificate.accepted_by(cas).is_some() && certificate.accepted_by(others).is_none()
         })
@@ -320,21 +347,24 @@ struct Next {
     old_cas: Bundle,
 }
 
+/// Decides whether the `new` certificates replace the `old` ones now, and which old CAs stay trusted.
 fn next(old: &PortCertificates, new: &PortCertificates, updated: MembersUpdated, now: i64) -> Next {
     let trusted_by_all = if updated.cas {
         old.cas.clone()
     } else {
-        // A member that didn't trust these couldn't reach the others.
-        old.cas.filter(|ca| old.need(ca, &Bundle::default()))
+        // Not every etcd has loaded the applied CAs. But all trust the CA of the applied certificates, or they couldn't
+        // reach each other.
+        old.cas.filter(|ca| old.depend_on(ca, &Bundle::default()))
     };
-    let expires_soon = !old.fit(&old.cas, now + LAST_MOMENT) && new.fit(&new.cas, now);
+    let expires_soon = !old.fit(&old.cas, now + FORCE_BEFORE_EXPIRY) && new.fit(&new.cas, now);
     let replaces = new.fit(&trusted_by_all, now) || expires_soon || !old.fit(&old.cas, now);
     let old_cas = old.cas.filter(|ca| {
-        // Clients may have certificates of any of them, so an empty file must not drop one.
+        // An old CA stays while a member may still have an earlier certificate, or the applied or the next one depends
+        // on it. An empty file of CAs drops none, because clients may have certificates of any of them.
         let is_needed = new.cas.is_empty()
             || !updated.certificates
-            || old.need(ca, &new.cas)
-            || (replaces && new.need(ca, &new.cas));
+            || old.depend_on(ca, &new.cas)
+            || (replaces && new.depend_on(ca, &new.cas));
         let is_valid = ca.leaf().is_some_and(|ca| ca.validity().contains(&now));
         is_needed && is_valid && !new.cas.contains(ca)
     });

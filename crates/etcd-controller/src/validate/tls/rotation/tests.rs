@@ -72,7 +72,7 @@ fn now() -> i64 {
     Timestamp::now().as_second()
 }
 
-/// Whether the CAs are loaded, and whether the certificates are used.
+/// The columns of the expected results: whether all members have loaded the CAs, and whether all use the certificates.
 const UPDATES: [(bool, bool); 4] = [(true, true), (true, false), (false, true), (false, false)];
 
 /// Every combination of a change with what the members have updated: what they get, and the step.
@@ -143,7 +143,7 @@ fn expired_certificates_are_not_kept() {
     }
 }
 
-/// New connections to the members would fail.
+/// With such a certificate, new connections to the members would fail.
 #[test]
 fn a_certificate_that_lacks_a_host_of_the_old_one_waits_until_that_expires() {
     let pki = Pki::new();
@@ -177,7 +177,7 @@ fn a_certificate_that_lacks_a_host_of_the_old_one_waits_until_that_expires() {
     assert_eq!(data[tls::CLIENT_CERT], other[tls::CLIENT_CERT]);
 }
 
-/// etcd couldn't load it.
+/// etcd couldn't load such a certificate.
 #[test]
 fn a_certificate_without_a_readable_key_is_not_used() {
     let pki = Pki::new();
