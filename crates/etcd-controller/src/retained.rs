@@ -1,7 +1,8 @@
-//! Puts back the labels and annotations that an Etcd has lost, and remembers those that it has. It comes before the steps
-//! of a reconcile, so that those can rely on the metadata.
+//! Puts back the labels and annotations that an Etcd has lost, and records in `status.retained` those that it has. This
+//! runs before the steps of a reconcile, so that they can rely on the metadata.
 //!
-//! Only Etcds of Gardener get them back, unless `keepMetadata` is set. For any other, a removal is what its user wants.
+//! Gardener replaces the labels and annotations of its Etcds, which drops Druid's own. So only Etcds of Gardener get
+//! them back, unless `keepMetadata` is set. For any other Etcd, a removal is what its user wants.
 
 use std::sync::Arc;
 
@@ -25,7 +26,8 @@ use crate::{
 /// Owns `status.retained`, which is also written while the rest of the status is etcd-druid's.
 const FIELD_MANAGER: &str = "etcd-controller-retained";
 
-/// Returns the Etcd with all of its metadata, or `None` if it has changed since it was read.
+/// Returns the Etcd with all of its metadata. `None` if the copy at hand is outdated, and the reconcile has to start
+/// again.
 pub(crate) async fn retain(
     ctx: StepContext<'_>,
     etcd: Arc<Etcd>,
@@ -34,14 +36,15 @@ pub(crate) async fn retain(
         return restore(ctx, etcd).await;
     }
     record(ctx, &etcd, &etcd.metadata_to_note()).await?;
-    // Without the class that its status had retained, the Etcd is another installation's.
+    // A label that only the status has retained is gone now. If it was the class, the Etcd is another installation's.
     Ok(etcd.lost_metadata().labels.is_empty().then_some(etcd))
 }
 
 async fn restore(ctx: StepContext<'_>, mut etcd: Arc<Etcd>) -> Result<Option<Arc<Etcd>>, ReconcileError> {
     let mut missing = etcd.lost_metadata();
     let lost = missing.keys().collect::<Vec<_>>().join(", ");
-    // The marker comes before the status: without it, an annotation that is taken back would count as lost.
+    // The marker is an annotation that is lost together with the others, which tells a loss from a user's removal. It
+    // is written before the status, or an annotation that a user removes in between would count as lost.
     let needs_marker = !missing.annotations.is_empty() || !etcd.metadata_to_retain().annotations.is_empty();
     if needs_marker && !etcd.annotations().contains_key(RETAINED) {
         missing.annotations.insert(RETAINED.to_owned(), String::new());

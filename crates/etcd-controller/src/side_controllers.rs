@@ -1,5 +1,7 @@
-//! The small controllers that run beside the driver, and their queue. Those that reconcile Etcds have no watch of their own: they
-//! read the driver's cache, and the driver wakes them. A second cache would take 9 KB for each Etcd.
+//! The small controllers that run beside the driver, and their queue.
+//!
+//! Those that reconcile Etcds have no watch of their own: they read the driver's cache, and the driver wakes them. A
+//! second cache would take 9 KB for each Etcd.
 
 pub(crate) mod backup_secrets;
 pub(crate) mod copy_grants;
@@ -33,7 +35,7 @@ pub(crate) fn queue() -> (Queue, Wakeups) {
 pub(crate) struct Queue(mpsc::UnboundedSender<EtcdRef>);
 
 impl Queue {
-    /// Has an Etcd reconciled. It must be in the cache already: the controller drops a request for an object that isn't.
+    /// Requests a reconcile of an Etcd. The Etcd must be in the cache already, or the controller drops the request.
     pub(crate) fn wake(&self, etcd: EtcdRef) {
         // Nobody listens while the process shuts down.
         let _ = self.0.unbounded_send(etcd);
@@ -46,8 +48,8 @@ pub(crate) struct Wakeups(mpsc::UnboundedReceiver<EtcdRef>);
 impl Wakeups {
     /// Returns the controller after the first wake-up, or `None` if the process shuts down before.
     ///
-    /// The first wake-up proves that the cache is filled. The controller mustn't start earlier, because `Store::wait_until_ready`
-    /// wakes only one of its waiters, and the driver waits there too.
+    /// The first wake-up proves that the cache is filled. The controller mustn't start earlier, because
+    /// `Store::wait_until_ready` wakes only one of its waiters, and the driver waits there too.
     pub(crate) async fn into_controller(
         mut self,
         etcds: Store<Guarded<Etcd>>,

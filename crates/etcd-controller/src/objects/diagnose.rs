@@ -35,7 +35,8 @@ use crate::{
 
 /// How long a deleted claim may keep the StatefulSet controller from creating its pod again.
 const CLAIM_DELETION_TIME: Duration = Duration::from_mins(2);
-/// The kubelet warns of each failed probe, also of those before a steward on a busy node has started.
+/// How long failed probes of a new pod aren't a fault. The kubelet warns of each, also while a steward on a busy node
+/// is still starting.
 const STARTUP_PROBE_TIME: Duration = Duration::from_mins(2);
 
 /// What keeps the members of an Etcd from serving.
@@ -43,7 +44,7 @@ const STARTUP_PROBE_TIME: Duration = Duration::from_mins(2);
 pub(crate) struct Diagnosis {
     /// At most one for each member. Causes come before their consequences.
     pub(crate) faults: Vec<Blockage>,
-    /// What takes long without being a fault, such as a restore.
+    /// Describes something that takes long without being a fault, such as a restore.
     pub(crate) delay: Option<String>,
     /// When to look again: no watch reports changes of pods.
     pub(crate) recheck_after: Option<Duration>,
@@ -60,7 +61,8 @@ impl Diagnosis {
 #[derive(Debug, PartialEq, Eq)]
 enum Finding {
     Fault(Blockage),
-    /// The member waits for others. That is only a fault if nothing is known about those.
+    /// The member waits for other members. This is reported after their faults, and not at all while one of them is
+    /// merely delayed.
     NeedsOthers(Blockage),
     Delay(String),
 }
@@ -166,7 +168,7 @@ fn summarize(findings: Vec<Finding>) -> Diagnosis {
     }
 }
 
-/// Why the StatefulSet controller can't create a pod or its claim. Only its Events say that.
+/// Why the StatefulSet controller can't create a pod or its claim. Only the StatefulSet's Events tell.
 async fn creation_fault(
     client: &Client,
     set: &StatefulSet,
@@ -193,7 +195,7 @@ async fn creation_fault(
     })
 }
 
-/// Each replacement of a volume has the pod wait for a moment until its old claim is gone.
+/// The fault of a claim whose deletion takes too long. A short wait is normal in each replacement of a volume.
 fn overdue_deletion(claim: &PersistentVolumeClaim, pod: &str, now: Timestamp) -> Option<Blockage> {
     has_lasted(claim.metadata.deletion_timestamp.as_ref(), CLAIM_DELETION_TIME, now).then(|| Blockage {
         code: member_fault::POD_NOT_CREATED,

@@ -1,16 +1,26 @@
-//! The *setup* of the members is their pod template, together with the settings that have to fit it. An edit changes it as one
-//! value, although the template is in the StatefulSet and the settings are in the ConfigMap. Pure. See
+//! Decides which settings each pod gets during a rollout, and which setup the cluster can be rolled back to. Pure. See
 //! docs/design/0054-one-setup.md.
 //!
-//! Invariants:
-//! - A pod reads the settings that were built together with its template ([`files`]).
-//! - From an edit until all members have served with it for a while, the ConfigMap has the setup that served before ([`LastServed`]). It is
-//!   written together with the new settings and before the new template, so a crash can't lose it.
-//! - While the Etcd hibernates, the ConfigMap has the setup that served last, for an edit that is made meanwhile.
-//! - A setup that was rolled back isn't applied again while the spec asks for the same one.
+//! The *setup* of the members is their pod template, together with the settings that have to fit it. An edit changes it
+//! as one value, although the template is in the StatefulSet and the settings are in the ConfigMap.
 //!
-//! Example: an edit adds a volume, and an option of etcd that names a file in it. The old pods keep their options, and each
-//! new pod starts with both. If etcd crashes there, template and options are those of before the edit again.
+//! # Invariants
+//!
+//! - A pod reads the settings that were built together with its template ([`files`]). Otherwise an option could name a
+//!   file that only the pods of another template have.
+//! - From an edit until all members have served with it for a while, the ConfigMap has the setup that served before
+//!   ([`LastServed`]). It is written together with the new settings and before the new template, so a crash can't lose
+//!   it. An edit of a failing cluster starts no such record, because it may be the repair.
+//! - While the Etcd hibernates, the ConfigMap has the setup that served last, for an edit that is made meanwhile.
+//! - A setup that was rolled back isn't applied again while the spec asks for the same one. Otherwise each reconcile
+//!   would take a member down again.
+//!
+//! # Example
+//!
+//! An edit adds a volume, and an option of etcd that names a file in it. The ConfigMap records the old setup, and gets
+//! the new options in files that only pods of the new template read. `main-2` is replaced first, and starts with both
+//! the volume and the option, while `main-0` and `main-1` keep the old options. If etcd crashes in `main-2`, the
+//! template and the options from before the edit are put back.
 
 mod files;
 mod service;
@@ -40,17 +50,20 @@ use crate::{
     objects::read::{pods::container, stateful_set::replicas},
 };
 
+/// A pod template, and the settings that were built with it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Setup {
     pub(crate) template: PodTemplateSpec,
-    /// Of the template as Druid has built it. The API server adds defaults, so templates are compared by this.
+    /// The hash of the template as Druid has built it. Templates are compared by this, because the API server adds
+    /// defaults.
     pub(crate) template_hash: Option<String>,
     settings: Settings,
 }
 
 impl Setup {
-    /// What a new pod gets. `None` without members: their files are gone then.
+    /// The setup that a new pod gets. `None` while the Etcd hibernates, because the ConfigMap has no members' files
+    /// then.
     fn of(config: &ConfigMap, set: &StatefulSet) -> Option<Self> {
         Some(Self {
             template: set.spec.as_ref()?.template.clone(),
@@ -63,22 +76,23 @@ impl Setup {
         self.template_hash == other.template_hash && self.settings == other.settings
     }
 
-    /// Whether an Etcd that hibernated with this setup may return to it if `wanted` fails. Months may have passed: the images
-    /// of an earlier Druid may be gone, and a store that the spec has left may be empty.
-    fn may_wake_for(&self, wanted: &Self) -> bool {
+    /// Whether an Etcd that hibernated with this setup may be rolled back to it if `wanted` fails at the wake-up.
+    /// Months may have passed: the images of an earlier Druid may be gone, and a store that the spec has left may be
+    /// empty.
+    fn is_fallback_at_wake_up(&self, wanted: &Self) -> bool {
         !self.is_same_as(wanted)
             && self.druid_image() == wanted.druid_image()
             && self.settings.has_stores_of(&wanted.settings)
     }
 
-    /// The image of the launcher, which no spec can pin.
+    /// The image of the launcher. It identifies the release of Druid, because no spec can pin it.
     fn druid_image(&self) -> Option<&str> {
         container(self.template.spec.as_ref()?, INSTALL_CONTAINER)?
             .image
             .as_deref()
     }
 
-    /// Gives the StatefulSet this template. Nothing waits for a maintenance window then: a member is down.
+    /// Gives the StatefulSet this template. A member is down, so the rollback doesn't wait for a maintenance window.
     fn restore_template(&self, set: &mut StatefulSet) {
         set.spec.get_or_insert_default().template = self.template.clone();
         AppliedState::edit(set, |state| {
@@ -97,7 +111,7 @@ pub(crate) struct LastServed {
     wanted_id: String,
     /// When the members were last given another setup.
     pub(crate) changed_at: Timestamp,
-    /// Why the wanted setup was rolled back.
+    /// Why the wanted setup was rolled back; `None` unless it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<String>,
 }
@@ -116,7 +130,7 @@ impl LastServed {
         serde_json::from_str(config.annotations().get(LAST_SERVED)?).ok()
     }
 
-    /// Whether this setup stays in place of the one with that ID.
+    /// Whether the setup with the ID `wanted_id` was rolled back, so that the recorded one is applied instead.
     pub(crate) fn replaces(&self, wanted_id: &str) -> bool {
         self.failure.is_some() && self.wanted_id == wanted_id
     }
@@ -135,20 +149,23 @@ pub(crate) struct Applied<'a> {
     pub(crate) config: &'a ConfigMap,
     pub(crate) set: Option<&'a StatefulSet>,
     pub(crate) members: Members<'a>,
-    /// Whether the applied setup may be why members don't serve. An edit may be the repair then, and is never rolled back.
+    /// Whether the applied setup may be the reason why members don't serve. An edit may be the repair then, so that
+    /// setup isn't recorded as one to roll back to.
     pub(crate) is_failing: bool,
-    /// False if stewards would ignore the files for their template. All pods get the newest settings at once then.
+    /// Whether the stewards read the files for their own template. If they don't, all pods get the newest settings at
+    /// once.
     pub(crate) separates_templates: bool,
 }
 
 impl Applied<'_> {
-    /// Whether the members wake up with the `wanted` StatefulSet. A wake-up that was interrupted has left the new settings beside
-    /// the old template.
+    /// Whether applying the `wanted` StatefulSet ends a hibernation. The ConfigMap alone doesn't tell: an interrupted
+    /// wake-up has written the new settings already, but not the StatefulSet.
     fn wakes_up_with(&self, wanted: &StatefulSet) -> bool {
         Settings::read(self.config, None).is_none()
             || (replicas(wanted) > 0 && self.set.is_some_and(|set| replicas(set) == 0))
     }
 
+    /// Whether all members serve with the applied setup.
     fn is_proven(&self) -> bool {
         self.set
             .is_some_and(|set| self.members.all_serve_with(self.config, set))
@@ -160,8 +177,10 @@ impl Applied<'_> {
             .is_some_and(|set| self.members.all_have_run_with(self.config, set))
     }
 
-    /// Whether etcd has run with the options of the `current` setup. `record` has the last setup that is known to have served.
-    /// An edit of a failing cluster and some wake-ups leave no record.
+    /// Whether etcd has run with the options of the `current` setup.
+    ///
+    /// `record` has the last setup that is known to have served. Without one, the current options count as proven
+    /// unless the cluster is failing: an edit of a failing cluster leaves no record, and neither do some wake-ups.
     fn has_proven_options(&self, current: &Setup, record: Option<&LastServed>) -> bool {
         let have_served = record.map_or(!self.is_failing, |record| {
             record.setup.settings.etcd == current.settings.etcd
@@ -169,8 +188,9 @@ impl Applied<'_> {
         have_served || self.has_run()
     }
 
-    /// What an Etcd that hibernates remembers of its `current` setup and the earlier `record`. It must not wake up with a setup
-    /// that has failed.
+    /// The setup that a hibernating Etcd remembers: the `current` one if the members have run with it and it isn't
+    /// failing, and otherwise the one in the earlier `record`. A setup that has failed must not become the one to roll
+    /// back to.
     fn record_for_hibernation(
         &self,
         current: Option<Setup>,
@@ -200,8 +220,8 @@ impl Applied<'_> {
     }
 }
 
-/// Adapts the objects that were built from the spec to the pods that exist, and to an earlier rollback. `wanted_id`
-/// identifies the setup in the spec.
+/// Adapts the objects that were built from the spec to the pods that exist and to an earlier rollback, and updates the
+/// [`LastServed`] record. `wanted_id` identifies the setup in the spec.
 pub(crate) fn carry_over(
     config: &mut ConfigMap,
     set: &mut StatefulSet,
@@ -210,6 +230,7 @@ pub(crate) fn carry_over(
     now: Timestamp,
 ) -> Result<(), EncodeError> {
     let (record, wanted) = (LastServed::of(applied.config), Setup::of(config, set));
+    // The spec still asks for the setup that was rolled back, so the recorded one stays.
     if let Some(rollback) = record.as_ref().filter(|record| record.replaces(wanted_id)) {
         if wanted.is_some() {
             rollback.setup.restore_template(set);
@@ -225,6 +246,7 @@ pub(crate) fn carry_over(
         .filter(|_| !wakes_up)
         .and_then(|set| Setup::of(applied.config, set));
     let Some(mut next) = wanted else {
+        // The built ConfigMap has no members, so the Etcd hibernates.
         let kept = applied.record_for_hibernation(current, record, wanted_id, now);
         LastServed::write(kept.as_ref(), config);
         return Ok(());
@@ -234,8 +256,9 @@ pub(crate) fn carry_over(
         && AppliedState::of(set).awaited_etcd_image.is_some()
         && applied.has_proven_options(current, record.as_ref())
     {
-        // The wanted options may be those of the version that the members are being prepared for. Unproven ones aren't kept in their
-        // place: the edit may be their correction, and would be blamed for their failure.
+        // The template still has the old etcd, which may not know the wanted options, so the current ones stay. They
+        // only do if they are proven: otherwise the edit may be their correction, and would be blamed for their
+        // failure.
         next.settings.etcd.clone_from(&current.settings.etcd);
     }
     applied.add_settings(config, set, next.settings.clone())?;
@@ -244,8 +267,8 @@ pub(crate) fn carry_over(
     let unchanged = record.as_ref().filter(|_| !is_changed);
     let changed_at = unchanged.map_or(now, |record| record.changed_at);
     let served = match record {
-        Some(record) if wakes_up => Some(record.setup).filter(|served| served.may_wake_for(&next)),
-        // The previous edit is only on probation.
+        Some(record) if wakes_up => Some(record.setup).filter(|served| served.is_fallback_at_wake_up(&next)),
+        // All members serve with the previous edit, although not yet for long. It becomes the setup to roll back to.
         Some(_) if is_changed && applied.is_proven() => current,
         Some(record) => Some(record.setup),
         None => current.filter(|_| is_changed && !applied.is_failing),
@@ -269,7 +292,8 @@ pub(crate) fn roll_back(
     Ok(())
 }
 
-/// Forgets earlier setups, but for that of `kept`. To be called when all members serve with the one that is applied.
+/// Makes the applied settings the common ones, and drops the files of earlier templates. The record is replaced by
+/// `kept`. Call this only when all members serve with the applied setup.
 pub(crate) fn forget_earlier(
     config: &mut ConfigMap,
     set: &StatefulSet,
@@ -287,8 +311,8 @@ pub(crate) fn has_earlier(config: &ConfigMap) -> bool {
     config.annotations().contains_key(LAST_SERVED) || files::has_files_for_templates(config)
 }
 
-/// Gives `settings` to the pods of the template `id`, and leaves other pods theirs. `applied` is the StatefulSet before it
-/// gets that template.
+/// Gives `settings` to the pods of the template `id`, while other pods keep theirs. If there are no other pods,
+/// `settings` become the common ones. `applied` is the StatefulSet before it gets that template.
 fn distribute(
     existing: Option<SettingsByTemplate>,
     applied: Option<&StatefulSet>,

@@ -34,7 +34,7 @@ pub(crate) trait Child: Applicable + Cacheable {}
 
 impl<K: Applicable + Cacheable> Child for K {}
 
-/// Metadata of an object that the Etcd controls. `name` gets the Etcd's name.
+/// The metadata of an object that the Etcd controls. `name` makes the object's name from that of the Etcd.
 pub(crate) fn child_meta(etcd: &Etcd, component: &str, name: impl FnOnce(&str) -> String) -> ObjectMeta {
     let name = name(&etcd.name_any());
     ObjectMeta {
@@ -46,6 +46,8 @@ pub(crate) fn child_meta(etcd: &Etcd, component: &str, name: impl FnOnce(&str) -
     }
 }
 
+/// Creates or updates a child, unless the name belongs to somebody else's object. Returns its kind and name, and what
+/// has changed.
 pub(crate) async fn apply_child<K: Child>(
     context: &Context,
     store: &Cache<K>,
@@ -99,10 +101,10 @@ pub(crate) async fn refuse_takeover(ctx: StepContext<'_>, etcd: &Etcd) -> Result
     }
 }
 
-/// The object that exists under the name of a wanted one. If there is none, the wanted one is created.
+/// Returns the existing object with the name of `wanted`. If there is none, creates `wanted` and returns `None`.
 ///
-/// An object that isn't cached may exist all the same: the cache only holds objects with Druid's label, and the newest
-/// ones may be missing. So it is read if it turns out that it can't be created.
+/// An object that isn't cached may exist all the same: the cache only has objects with Druid's label, and may be stale.
+/// So the object is read if the creation meets a conflict.
 pub(crate) async fn existing_or_created<K: Child>(
     context: &Context,
     store: &Cache<K>,
@@ -120,14 +122,15 @@ pub(crate) async fn existing_or_created<K: Child>(
         }
         found = read(context, wanted).await?;
         if found.is_none() {
-            // It is gone again, or 409 had another reason, which this reports.
+            // The object is gone again, or the conflict had another cause. A plain apply creates it, or reports that
+            // cause.
             context.applier.apply(wanted, None).await?;
             return Ok(None);
         }
     }
 }
 
-/// The cached object of the name of a wanted one.
+/// The cached object with the name of `wanted`.
 pub(crate) fn cached_child<K: Child>(store: &Cache<K>, wanted: &K) -> Result<Option<K>, ChildError> {
     let cached = store.get(&wanted.namespace_any(), &wanted.name_any());
     match cached.as_deref() {
@@ -140,8 +143,8 @@ pub(crate) fn cached_child<K: Child>(store: &Cache<K>, wanted: &K) -> Result<Opt
     }
 }
 
-/// Returns the object if it is this Etcd's. One of an earlier Etcd of this name is deleted: what its members have
-/// recorded must not be taken for this Etcd's.
+/// Returns the object if it is this Etcd's. An object of an earlier Etcd of this name is deleted, because what the
+/// members of that one have recorded must not be taken for this Etcd's state.
 async fn without_predecessor<K: Child>(
     context: &Context,
     existing: K,

@@ -1,5 +1,5 @@
-//! The controller that keeps `status.backupSecrets` current, for the programs that may not read Secrets. It works whether or not
-//! the spec can be applied. It polls, because watching Secrets needs the right to list them.
+//! The controller that keeps `status.backupSecrets` current, for the programs that may not read Secrets. It works
+//! whether or not the spec can be applied. It polls, because watching Secrets needs the right to list them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -44,7 +44,8 @@ const FIELD_MANAGER: &str = "etcd-controller-backup-secrets";
 const TASK_INTERVAL: Duration = Duration::from_secs(3);
 /// How often keys are read, and a missing Secret is looked for.
 const KEYS_INTERVAL: Duration = Duration::from_secs(20);
-/// How often the Secrets of an Etcd without keys are read. Most Etcds have a store, and its address hardly ever changes.
+/// How often the Secrets of an Etcd without keys are read. Most Etcds have a store, and its address hardly ever
+/// changes.
 const ADDRESS_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Wakes this controller when an Etcd has changed in a way that concerns its Secrets.
@@ -112,7 +113,8 @@ impl Reconciler for SecretsReader {
         if etcd.metadata.deletion_timestamp.is_some() || etcd.is_of_etcd_druid() {
             return Ok(Action::await_change());
         }
-        // The tasks come first: the Secrets have to be read after these have begun.
+        // The tasks are looked up first, because the status promises that the Secrets were read after these tasks
+        // began.
         let read_for_tasks = self.tasks_of(&etcd);
         let secrets = BackupSecrets {
             read_for_tasks,
@@ -164,7 +166,7 @@ pub(crate) async fn read_status(
     Ok(secrets)
 }
 
-/// No steward reports on the store's Secret then.
+/// Whether the Etcd hibernates and has a store. No steward runs then that could report a missing Secret of the store.
 fn hibernates_with_store(etcd: &Etcd) -> bool {
     etcd.spec.replicas == 0 && etcd.spec.backup.store.is_some()
 }
@@ -180,7 +182,7 @@ impl SecretsReader {
     }
 }
 
-/// The Etcd of a running task that has snapshots taken.
+/// The Etcd on whose Secrets a task relies; `None` unless the task is running, and is of a type that takes snapshots.
 fn relies_on(task: &Guarded<EtcdOpsTask>) -> Option<ObjectRef<Guarded<Etcd>>> {
     let task = task.0.as_ref().ok()?;
     let (config, etcd) = (&task.spec.config, task.spec.etcd_name.as_ref()?);

@@ -1,4 +1,5 @@
-//! The controllers that keep a grant for each copy of backups until it has ended. A copy needs no Etcd.
+//! The controllers that grant each copy of backups the rights that it needs, until it has ended. They are separate from
+//! the driver, because a copy needs no Etcd.
 
 use std::{future::ready, marker::PhantomData, sync::Arc};
 
@@ -64,7 +65,8 @@ trait Task: Child + Send + Sync + 'static {
 }
 
 impl Task for EtcdOpsTask {
-    /// The opstask-controller creates the task of an EtcdCopyBackupsTask, and must not gain rights by that.
+    /// A task that belongs to an EtcdCopyBackupsTask doesn't count: the opstask-controller has created it, and must not
+    /// gain rights by that.
     fn copy(&self) -> Option<&EtcdCopyBackupsConfig> {
         let is_of_user = controller_of(self).is_none_or(|owner| owner.kind != "EtcdCopyBackupsTask");
         self.spec.config.etcd_copy_backups.as_ref().filter(|_| is_of_user)

@@ -1,5 +1,5 @@
-//! Moves all clusters of the installation to one operator, a few at a time. It only sets their labels: each cluster then
-//! moves as if a user had asked for it.
+//! Switches all clusters of the installation to one operator, a few at a time. It only sets their labels: each takeover
+//! or hand-back then runs as if a user had asked for it.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(crate) async fn move_all(context: Context, caches: Caches, to: Operator, lim
         let has_pods = |etcd: &Etcd| caches.stateful_set(etcd).is_none_or(|set| replicas(&set) > 0);
         let due = next(etcds, has_pods, to, limit);
         for etcd in due {
-            // With the resource version, a label that somebody has just set stays.
+            // The resource version is an optimistic lock, so a label that somebody has just set isn't overwritten.
             let metadata =
                 json!({"resourceVersion": etcd.resource_version(), "labels": {OPERATOR_LABEL: to}});
             let (namespace, name) = (etcd.namespace(), etcd.name_any());
@@ -58,20 +58,23 @@ pub(crate) async fn move_all(context: Context, caches: Caches, to: Operator, lim
     }
 }
 
-/// The Etcds that get the label now. Only clusters whose pods are replaced need one of `limit` places, and keep it until
-/// they have arrived: if moves fail, no further ones begin. Pure.
+/// Chooses the Etcds that get the label now. Pure.
+///
+/// At most `limit` clusters with pods switch at the same time. Each counts until its switch is complete, so if switches
+/// fail, no further ones begin. Hibernated clusters don't count, and neither does the reversal of an unfinished
+/// takeover.
 fn next<'a>(
     etcds: impl Iterator<Item = &'a Etcd>,
     has_pods: impl Fn(&Etcd) -> bool,
     to: Operator,
     limit: usize,
 ) -> Vec<&'a Etcd> {
-    let (mut now, mut waiting, mut places) = (Vec::new(), Vec::new(), limit);
+    let (mut now, mut waiting, mut free_slots) = (Vec::new(), Vec::new(), limit);
     for etcd in etcds.filter(|etcd| etcd.metadata.deletion_timestamp.is_none()) {
         let Some(state) = etcd.condition(reason::TYPE).map(|found| found.reason.as_str()) else {
             continue;
         };
-        let is_moving = matches!(
+        let is_switching = matches!(
             (state, etcd.wanted_operator()),
             (
                 reason::TAKING_OVER | reason::MEMBERS_STARTING | reason::HANDING_BACK,
@@ -79,11 +82,11 @@ fn next<'a>(
             ) | (reason::POSSIBLE, Some(Operator::Druid))
                 | (reason::COMPLETE, Some(Operator::EtcdDruid))
         );
-        if is_moving && has_pods(etcd) {
-            places = places.saturating_sub(1);
+        if is_switching && has_pods(etcd) {
+            free_slots = free_slots.saturating_sub(1);
         }
         let (is_due, begins) = match to {
-            // A cluster that has or had the label is only taken over by that, so never after a hand-back.
+            // A cluster that has or had the label is only taken over by an explicit label, so a hand-back isn't undone.
             Operator::Druid => (
                 state == reason::POSSIBLE && etcd.retained_label(OPERATOR_LABEL).is_none(),
                 true,
@@ -96,12 +99,13 @@ fn next<'a>(
             (false, _) => {}
         }
     }
-    // Whoever has changed a spec waits for it. The order is total, so a cache that lags chooses the same clusters again.
+    // Clusters with a new spec or a request come first, because somebody waits for them. The order is total, so a stale
+    // cache chooses the same clusters again, and the limit isn't exceeded.
     waiting.sort_by_cached_key(|etcd| {
         let is_idle = is_observed(etcd) && requested_operation(etcd).is_none();
         (is_idle, etcd.namespace(), etcd.name_any())
     });
-    now.extend(waiting.into_iter().take(places));
+    now.extend(waiting.into_iter().take(free_slots));
     now
 }
 

@@ -1,6 +1,19 @@
-//! The controller of EtcdUsers. It takes all users of an Etcd at once: it writes their Secrets, has a steward make them the
-//! only ones of their kind in etcd, and reports. So nothing has to be remembered of a deleted EtcdUser, which needs no
-//! finalizer, and whatever a restore brings back is put right in the same way.
+//! The controller of EtcdUsers. See docs/design/0052-users.md.
+//!
+//! It reconciles all users of an Etcd at once: it writes their Secrets, sends the complete list to a steward, and
+//! reports. The steward deletes any of Druid's users that isn't in the list. So a deleted EtcdUser needs no finalizer,
+//! and users that a restore brings back are removed in the same way.
+//!
+//! # Invariants
+//!
+//! - The list comes from the API server, and never from a cache. A user that is missing from it loses its access.
+//! - A user whose Secret can't be written stays in the list, so that one fault locks nobody out.
+//!
+//! # Example
+//!
+//! An Etcd has the EtcdUsers `app` and `report`. `report` is deleted, so the steward gets a list with only `app`, and
+//! deletes the other user. A rewind brings it back with the old database. The members then report another cluster ID
+//! and hash of the users, which causes a reconcile, and `report` is deleted again.
 
 mod certificate;
 mod secret;
@@ -64,7 +77,7 @@ use crate::{
 #[derive(Clone)]
 pub(crate) struct Trigger {
     queue: Queue,
-    /// For each Etcd, a hash of what its users were last reconciled with, and until when that holds.
+    /// For each Etcd, a hash of the inputs with which its users were last reconciled, and when that result expires.
     done: PerEtcd<(String, Instant)>,
 }
 
@@ -75,7 +88,8 @@ impl Trigger {
         (Self { queue, done }, wakeups)
     }
 
-    /// The Etcd or its members may have changed. That costs no request unless it concerns the users.
+    /// Tells the controller that the Etcd or its members may have changed. That costs no request unless it concerns the
+    /// users.
     pub(crate) fn check(&self, etcd: &Etcd) {
         self.send(reference(etcd), requested_operation(etcd).is_some());
     }
@@ -150,7 +164,8 @@ pub(crate) fn start(
     (trigger, run)
 }
 
-/// The reason is among it because [`Orphans`] may write it just after the Etcd has appeared.
+/// The part of an EtcdUser whose changes wake the controller. It includes the reason `EtcdNotFound`, because
+/// [`Orphans`] may write that just after the Etcd has appeared.
 fn watched_part(user: &Guarded<EtcdUser>) -> impl PartialEq + use<> {
     let status = user.0.as_ref().ok().and_then(|user| user.status.as_ref());
     let mut conditions = status.into_iter().flat_map(|status| &status.conditions);
@@ -199,8 +214,8 @@ impl Reconciler for UsersOfEtcd {
             done.forget(&key);
             return Ok(Action::await_change());
         }
-        // Only Etcds with authentication are watched for `Ready`. Looking at it again takes no request.
-        let is_awaited = etcd.spec.replicas > 0 && !access_state(&etcd).0;
+        // The driver only watches `Ready` for Etcds with authentication, so it is polled here. That takes no request.
+        let is_awaited = etcd.spec.replicas > 0 && !access_state(&etcd).is_ready;
         let requeue = |after| Action::requeue(if is_awaited { RETRY_AFTER } else { after });
         let inputs = hash(&(inputs(&etcd, &members), tripwire::state(&self.caches, &etcd)));
         let now = Instant::now();
@@ -210,7 +225,7 @@ impl Reconciler for UsersOfEtcd {
         {
             return Ok(requeue(until - now));
         }
-        // This comes first, so that a change during the reconcile can take it back.
+        // The inputs are recorded before the work, so that a trigger during the reconcile can still invalidate them.
         done.set(&key, (inputs, now + self.resync_interval));
         let result = Box::pin(self.apply(&etcd, &members, has_users)).await;
         if !matches!(result, Ok(None)) {
@@ -229,8 +244,8 @@ impl Reconciler for UsersOfEtcd {
 }
 
 impl UsersOfEtcd {
-    /// Goes on after the fault of one user, and returns the first fault. Without one, returns when a short-lived
-    /// certificate has to be looked at again.
+    /// Applies all users. Goes on after the fault of one user, and returns the first fault. Without a fault, returns
+    /// when a short-lived certificate has to be checked again.
     async fn apply(
         &self,
         etcd: &Etcd,
@@ -293,7 +308,7 @@ impl UsersOfEtcd {
             .map_or_else(|| Ok(secrets.reread_after()), Err)
     }
 
-    /// The cache may be behind, and a user that is missing here loses its access.
+    /// Lists the Etcd's users from the API server. A stale cache could lack one, which would then lose its access.
     async fn list(&self, etcd: &Etcd) -> Result<Vec<EtcdUser>, Fault> {
         let (api, all) = (
             beside::<EtcdUser>(&self.context.client, etcd),
@@ -357,7 +372,7 @@ fn has_stored_users(members: &[Arc<EtcdMember>]) -> bool {
     statuses.any(|status| status.observed_users_hash.is_some())
 }
 
-/// A hash of what the users depend on, but for themselves and the Secrets.
+/// A hash of what the users depend on, except for the EtcdUsers themselves and the Secrets.
 fn inputs(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> String {
     let statuses = members.iter().filter_map(|member| member.status.as_ref());
     let reports = statuses.map(|status| {
@@ -377,7 +392,7 @@ fn inputs(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> String {
 
 /// Why no steward can be asked, and no Secret works.
 fn unavailable(etcd: &Etcd) -> Option<Fault> {
-    let (serves, _) = access_state(etcd);
+    let serves = access_state(etcd).is_ready;
     let (reason, state) = if etcd.meta().deletion_timestamp.is_some() {
         (user_ready::ETCD_NOT_FOUND, "is being deleted")
     } else if etcd.spec.replicas == 0 {
@@ -433,7 +448,7 @@ impl Reconciler for Orphans {
             )
             .await?;
         }
-        // An Etcd may vanish without a reconcile. Looking for that takes no request.
+        // An Etcd may vanish without waking this controller. Polling the cache for that takes no request.
         Ok(Action::requeue(Duration::from_mins(1)))
     }
 

@@ -25,7 +25,53 @@ async fn the_client_service_has_the_ports_of_etcd_druid() {
     assert_eq!(json!(ports), json!(expected));
 }
 
-/// Also if the spec can't be applied, and the Service is only patched.
+/// One reconcile during a hibernation, and the state that it has to leave.
+struct HibernationStep {
+    wanted_replicas: u32,
+    snapshot: OperationState,
+    expected_stopped: usize,
+    expected_pods: i32,
+}
+
+const HIBERNATION_STEPS: [HibernationStep; 5] = [
+    // A snapshot shows that the backups work, while the members still serve.
+    HibernationStep {
+        wanted_replicas: 0,
+        snapshot: OperationState::Succeeded,
+        expected_stopped: 0,
+        expected_pods: 3,
+    },
+    // etcd is stopped while the final snapshot runs.
+    HibernationStep {
+        wanted_replicas: 0,
+        snapshot: OperationState::Running,
+        expected_stopped: 3,
+        expected_pods: 3,
+    },
+    // The hibernation is taken back, and etcd starts again.
+    HibernationStep {
+        wanted_replicas: 3,
+        snapshot: OperationState::Running,
+        expected_stopped: 0,
+        expected_pods: 3,
+    },
+    // A second hibernation begins.
+    HibernationStep {
+        wanted_replicas: 0,
+        snapshot: OperationState::Succeeded,
+        expected_stopped: 0,
+        expected_pods: 3,
+    },
+    // Its final snapshot is stored, so the pods are deleted.
+    HibernationStep {
+        wanted_replicas: 0,
+        snapshot: OperationState::Succeeded,
+        expected_stopped: 3,
+        expected_pods: 0,
+    },
+];
+
+/// The selector also stays if the spec can't be applied, and the Service is only patched.
 #[tokio::test]
 async fn the_client_service_selects_the_members_throughout_a_hibernation() {
     for lacks_secret in [false, true] {
@@ -37,17 +83,12 @@ async fn the_client_service_selects_the_members_throughout_a_hibernation() {
             etcd["spec"]["backup"] = json!({"store": store(), "deltaSnapshotPeriod": "0s"});
         });
         step(&server, &stewards).await;
-        for (wanted, snapshot, held, pods) in [
-            (0, OperationState::Succeeded, 0, 3),
-            (0, OperationState::Running, 3, 3),
-            (3, OperationState::Running, 0, 3),
-            (0, OperationState::Succeeded, 0, 3),
-            (0, OperationState::Succeeded, 3, 0),
-        ] {
+        for case in HIBERNATION_STEPS {
+            let wanted = case.wanted_replicas;
             want(&server, wanted, |etcd| {
                 etcd["spec"]["etcd"]["clientUrlTls"] = json!(lacks_secret.then(tls));
             });
-            *stewards.snapshot_state.lock().unwrap() = snapshot;
+            *stewards.snapshot_state.lock().unwrap() = case.snapshot;
             let etcd = server.get("main").unwrap();
             let _ = reconcile_with(&server, etcd, Config::default(), Arc::clone(&stewards)).await;
             let service = server.get::<Service>("main-client").unwrap();
@@ -57,7 +98,8 @@ async fn the_client_service_selects_the_members_throughout_a_hibernation() {
                 Some(labels::of_member_pods("main"))
             );
             let stopped = stewards.holds.held.lock().unwrap().len();
-            assert_eq!((stopped, replicas(&server)), (held, pods));
+            assert_eq!(stopped, case.expected_stopped);
+            assert_eq!(replicas(&server), case.expected_pods);
         }
     }
 }

@@ -22,8 +22,9 @@ use crate::{
     },
 };
 
-/// Longer than the 30 seconds for which DNS caches hide a new pod from the other members.
-const PATIENCE: Duration = Duration::from_secs(35);
+/// How long a member may not serve before that is reported. It is longer than the 30 seconds for which DNS caches hide
+/// a new pod from the other members.
+const GRACE_PERIOD: Duration = Duration::from_secs(35);
 
 /// What a member reports while its etcd starts or stops.
 const STARTING: [&str; 4] = [
@@ -43,7 +44,7 @@ const WAITING: [&str; 7] = [
     reason::WAITING_TO_JOIN,
 ];
 
-/// What happens to the cluster as a whole.
+/// The state of the whole cluster, as far as it explains a single member.
 #[derive(Clone, Copy)]
 pub(super) struct Circumstances<'a> {
     /// When the last of the serving members began to serve.
@@ -51,7 +52,7 @@ pub(super) struct Circumstances<'a> {
     pub(super) hibernates: bool,
 }
 
-/// `None` if the member serves, or has been missing only for a moment.
+/// Why the member in this pod doesn't serve. `None` if it serves, or has been missing only for a moment.
 pub(super) fn finding(
     pod: &Pod,
     report: Option<&EtcdMemberStatus>,
@@ -71,7 +72,7 @@ pub(super) fn finding(
         Some(ready) => of_pod.max(ready.last_transition_time.as_ref()),
         None => of_pod,
     };
-    if !has_lasted(since, PATIENCE, now) {
+    if !has_lasted(since, GRACE_PERIOD, now) {
         return None;
     }
     if running_container(pod, ETCD_CONTAINER).is_none() {
@@ -122,7 +123,7 @@ pub(super) fn finding(
         )));
     }
     let progress = last_progress(pod, report, why, circumstances);
-    if progress.is_some() && !has_lasted(progress, PATIENCE, now) {
+    if progress.is_some() && !has_lasted(progress, GRACE_PERIOD, now) {
         return Some(Finding::Delay(format!("{name} is starting")));
     }
     Some(match cause {
@@ -137,7 +138,8 @@ pub(super) fn finding(
     })
 }
 
-/// When the member last came closer to serving. A restore or a join has several steps, and each of them gets its own time.
+/// When the member last came closer to serving. A restore or a join has several steps, and the grace period begins
+/// again with each.
 fn last_progress<'a>(
     pod: &'a Pod,
     report: Option<&'a EtcdMemberStatus>,

@@ -24,8 +24,8 @@ const PULL_FAILURES: [&str; 5] = [
     "RegistryUnavailable",
 ];
 const PULL_TIMEOUT: Duration = Duration::from_mins(2);
-/// For this long, it is usual that a pod waits for its volume or its node.
-const PATIENCE: Duration = Duration::from_secs(25);
+/// How long a pod may wait for its volume or its node, or overrun its termination, before that is a fault.
+const GRACE_PERIOD: Duration = Duration::from_secs(25);
 
 pub(crate) fn fault(pod: &Pod, now: Timestamp) -> Option<Blockage> {
     let (name, status) = (pod.name_any(), pod.status.as_ref()?);
@@ -60,12 +60,12 @@ pub(crate) fn fault(pod: &Pod, now: Timestamp) -> Option<Blockage> {
 
 pub(super) fn is_slow_to_start(pod: &Pod, now: Timestamp) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    phase == Some("Pending") && has_lasted(pod.metadata.creation_timestamp.as_ref(), PATIENCE, now)
+    phase == Some("Pending") && has_lasted(pod.metadata.creation_timestamp.as_ref(), GRACE_PERIOD, now)
 }
 
 /// The fault of a pod that has outlasted its grace period, whose end is the deletion timestamp.
 pub(super) fn overdue_termination(pod: &Pod, now: Timestamp) -> Option<Blockage> {
-    has_lasted(pod.metadata.deletion_timestamp.as_ref(), PATIENCE, now).then(|| {
+    has_lasted(pod.metadata.deletion_timestamp.as_ref(), GRACE_PERIOD, now).then(|| {
         let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
         let remedy = match pod.finalizers() {
             [] => format!(
@@ -121,7 +121,7 @@ fn container_fault(pod: &str, container: &ContainerStatus) -> Option<Blockage> {
     }
 }
 
-/// Whether the pod has waited for this image for longer than a registry is usually away.
+/// Whether the pod has failed to pull this image for longer than a short outage of a registry would explain.
 pub(crate) fn has_failed_to_pull(pod: &Pod, image: &str, now: Timestamp) -> bool {
     let is_waiting = |container: &ContainerStatus| {
         let reason = container

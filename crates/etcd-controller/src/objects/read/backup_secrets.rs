@@ -1,4 +1,5 @@
-//! Reads the Secrets that decide where the backups are and what opens them. Only their fingerprints stay in memory.
+//! Reads the Secrets with the addresses of the stores and the keys of the backups. Only their fingerprints stay in
+//! memory.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use operator::RequestError;
 
 use crate::objects::requests::get;
 
-/// Asks the API server each time: a step that stops or deletes may follow an edit of a Secret at once.
+/// Reads the Secrets from the API server, never from a cache: a step that stops members or deletes data may come right
+/// after a Secret was edited.
 pub(crate) async fn read_backup_secrets(client: &Client, etcd: &Etcd) -> Result<BackupSecrets, RequestError> {
     let spec = &etcd.spec.backup;
     let mut secrets: BTreeMap<_, _> = spec

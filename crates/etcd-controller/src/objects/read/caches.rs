@@ -23,7 +23,7 @@ use operator::{
 
 use super::{recent_secrets::RecentSecrets, secret_reports::SecretReports};
 
-/// One cache for each kind of child. They hold only objects with Druid's label. Secrets aren't watched.
+/// One cache for each kind of child. They have only objects with Druid's label. Secrets aren't watched.
 #[derive(Clone)]
 pub(crate) struct Caches {
     /// All Etcds, including those of other installations.

@@ -13,7 +13,7 @@ use operator::RequestError;
 
 use crate::{model::ownership::check_claim, objects::requests::list};
 
-/// By the ordinal of the member.
+/// Claims by the ordinal of their member.
 pub(crate) type Claims = BTreeMap<u32, PersistentVolumeClaim>;
 
 /// The claims of all members, also of those that were scaled in.
@@ -29,14 +29,14 @@ pub(crate) async fn list_claims(client: &Client, etcd: &Etcd) -> Result<Claims, 
     Ok(own.filter_map(with_ordinal).collect())
 }
 
-/// The part of a claim in a replacement of volumes, as [`annotation::REPLACEMENT`] has it.
+/// The role of a claim in a replacement of volumes. It is stored in [`annotation::REPLACEMENT`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mark {
     /// An edit of the spec has asked for another volume.
     Outdated,
-    /// It is the turn of this outdated claim: its member leaves the cluster.
+    /// The claim is outdated, and is the next to be replaced: its member leaves the cluster.
     Leaving,
-    /// Its member only runs while an only member gets its new volume.
+    /// The claim of the spare member, which only runs while a single-member cluster gets its new volume.
     Spare,
 }
 

@@ -1,5 +1,5 @@
 //! Gathers what the validation of an Etcd needs: the Secrets that it refers to, each read by its name, and
-//! what the caches hold of its members. Secrets are never listed.
+//! what the caches have of its members. Secrets are never listed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,12 +47,12 @@ pub struct Referenced {
     pub applied_config: Option<ConfigMap>,
     /// When the objects were read. The validity of certificates is judged at this time.
     pub read_at: Timestamp,
-    /// Whether only certificates are renewed. Ports whose Secrets lack something then keep what they have.
+    /// Whether only certificates are renewed. A port whose Secrets are incomplete then keeps its applied certificates.
     pub is_renewal: bool,
 }
 
-/// Whether the members have formed a cluster, as far as anybody has recorded, or a pod shows: if it is ready, its
-/// member serves, although it may not have recorded the cluster yet.
+/// Whether the cluster has formed, according to a member's record, the Etcd's status, or a ready pod. A ready pod
+/// counts because its member serves, although it may not have recorded the cluster yet.
 pub(crate) fn has_formed(etcd: &Etcd, formed: &[Arc<EtcdMember>], set: Option<&StatefulSet>) -> bool {
     let ready = set.and_then(|set| set.status.as_ref()?.ready_replicas);
     !formed.is_empty() || is_recorded(etcd) || ready > Some(0)
@@ -79,7 +79,7 @@ impl Referenced {
     }
 }
 
-/// The cluster in a configuration.
+/// The description of the cluster in the stewards' file of a ConfigMap.
 pub(crate) fn cluster_of(config: &ConfigMap) -> Option<ClusterConfig> {
     let text = config.data.as_ref()?.get(FILE)?;
     Some(steward_config(text)?.cluster)
@@ -142,14 +142,16 @@ pub(crate) async fn dereference(
     })
 }
 
-/// Whether the status of the Etcd has a cluster.
+/// Whether the Etcd's status has a cluster ID.
 pub(crate) fn is_recorded(etcd: &Etcd) -> bool {
     let status = etcd.status.as_ref();
     status.is_some_and(|status| status.cluster_id.is_some())
 }
 
-/// The StatefulSet of the members. If the cluster `may_be_new`, a new spec may make its members start over. Then
-/// the StatefulSet is read from the API server: the cache may lack it, or not show yet that the members serve.
+/// The StatefulSet of the members.
+///
+/// If the cluster `may_be_new`, a new spec may make its members start over. That must not happen on a stale read, which
+/// may lack the StatefulSet or its first ready pod. So it is read from the API server then.
 async fn stateful_set(
     client: &Client,
     caches: &Caches,
@@ -157,7 +159,7 @@ async fn stateful_set(
     may_be_new: bool,
 ) -> Result<Option<StatefulSet>, RequestError> {
     let cached = caches.stateful_set(etcd).as_deref().cloned();
-    // Members that have just started would be taken for those of an earlier start.
+    // If the cache still has zero replicas, pods that have just started would be taken for those of an earlier start.
     let cached_replicas = cached.as_ref().and_then(|set| set.spec.as_ref()?.replicas);
     let seems_stopped = cached_replicas == Some(0) && etcd.spec.replicas > 0;
     let may_start_over = may_be_new && has_finalizer(etcd) && (!is_observed(etcd) || seems_stopped);
@@ -168,14 +170,14 @@ async fn stateful_set(
     Ok(set.filter(|set| is_controlled_by(set, etcd)))
 }
 
-/// Whether an etcd has certificates, or gets some.
+/// Whether the members have certificates of etcd, or are to get some.
 fn may_use_tls(etcd: &Etcd, applied: Option<&ClusterConfig>, members: &[Arc<EtcdMember>]) -> bool {
     let spec = &etcd.spec.etcd;
     spec.client_url_tls.is_some()
         || spec.peer_url_tls.is_some()
         || applied.is_some_and(|applied| applied.client_tls || PeerTls::of(applied) != PeerTls::Off)
         || members.iter().any(|member| {
-            // They may still have the files of a port that doesn't use them any more.
+            // A member may still have the certificates of a port whose TLS was switched off.
             let status = member.status.as_ref();
             serves_clients_with_tls(member)
                 || status.is_some_and(|status| status.observed_certificates_hash.is_some())
@@ -205,7 +207,7 @@ fn without_data(object: PartialObjectMeta<Secret>) -> Secret {
 pub(crate) fn secrets_of_user(etcd: &Etcd) -> BTreeSet<String> {
     let mut all = &mounted_secrets(etcd) | &secrets_with_data(etcd, None);
     let (name, peer) = (etcd.name_any(), etcd.spec.etcd.peer_url_tls.as_ref());
-    // Druid doesn't use this one, but etcd-druid has held it.
+    // Druid doesn't use this Secret, but etcd-druid has put its finalizer on it.
     let steward_tls = etcd.spec.backup.tls.as_ref();
     all.extend(steward_tls.and_then(|tls| tls.client_tls_secret_ref.as_ref()?.name.clone()));
     all.remove(&names::managed_tls_secret(&name));
@@ -221,7 +223,7 @@ pub(crate) fn secrets_of_user(etcd: &Etcd) -> BTreeSet<String> {
     if peer.is_some_and(|tls| tls.issuer_ref.is_some()) {
         all.remove(&names::issued_peer_secret(&name));
     }
-    // No Secret has any other name, and a request for one would fail for ever.
+    // Invalid names are dropped: no Secret can have one, and a request for it would fail for ever.
     all.retain(|name| {
         !name.is_empty()
             && name
@@ -253,8 +255,8 @@ fn stores(etcd: &Etcd) -> impl Iterator<Item = &StoreSpec> {
     backup.store.iter().chain(secondary)
 }
 
-/// Names of the Secrets whose content is copied or read: certificates, and the password of etcd's root user.
-/// Credentials of a store aren't among them, but for provider Local, whose Secret only names a folder.
+/// Names of the Secrets whose content is copied or read: certificates, and the password of etcd's root user. The Secret
+/// of a store isn't among them, except with the provider Local, where it only names a folder.
 fn secrets_with_data(etcd: &Etcd, source: Option<&StoreSpec>) -> BTreeSet<String> {
     let ports = [of_client_port(etcd), of_peer_port(etcd), of_steward_port(etcd)];
     let ports = ports.iter().flatten();

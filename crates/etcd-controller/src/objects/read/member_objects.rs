@@ -1,6 +1,8 @@
-//! The objects in which the members of an Etcd report: EtcdMembers or, with the feature gate `EtcdMember` off, their
-//! Leases. After the gate was switched, both kinds exist until every member has reported in the new one, so that nothing is
-//! lost that they have recorded. Meanwhile this controller writes its annotations to both.
+//! Finds out in which objects the members of an Etcd report: EtcdMembers or, with the feature gate `EtcdMember` off,
+//! their Leases.
+//!
+//! After the gate was switched, both kinds exist until every member has reported in the new one, so that none of their
+//! records is lost. Meanwhile this controller writes its annotations to both.
 
 use std::sync::Arc;
 
@@ -48,8 +50,8 @@ fn reports_in(lease: &Guarded<Lease>) -> bool {
     lease.0.as_ref().is_ok_and(member_record::has_status)
 }
 
-/// Whether the steward that reports in this Lease would stop renewing those of the snapshots if it reported in an EtcdMember,
-/// as stewards up to 0.3.0 do.
+/// Whether the steward that reports in this Lease renews the snapshots' Leases only as long as it does so. That is true
+/// of stewards up to 0.3.0, so they must not be switched to EtcdMembers while those Leases are needed.
 fn renews_snapshot_leases_only_there(lease: &Guarded<Lease>) -> bool {
     let record = member_record::choose(None::<Record>, lease.0.as_ref().ok());
     let status = record.and_then(|record| record.0.ok()?.status);
@@ -79,6 +81,7 @@ pub(crate) async fn read_records(
     Ok(member_record::merge(members, &leases))
 }
 
+/// Whether the member is restoring its data. Receiving the data from the leader doesn't count.
 pub(crate) fn is_restoring(status: &EtcdMemberStatus) -> bool {
     let last = status.last_restoration.as_ref();
     last.is_some_and(|last| {
@@ -86,7 +89,7 @@ pub(crate) fn is_restoring(status: &EtcdMemberStatus) -> bool {
     })
 }
 
-/// Whether the member's pod is unready on purpose. That lasts as long as its defragmentation does.
+/// Whether the member's pod is unready on purpose, as during its defragmentation.
 pub(crate) fn is_drained(status: &EtcdMemberStatus) -> bool {
     let mut conditions = status.conditions.iter();
     conditions.any(|condition| condition.reason == member::DRAINED)

@@ -1,5 +1,5 @@
-//! The pods of an Etcd's members. They aren't cached: this controller deletes some of them, and a cache may not have the
-//! last deletion yet.
+//! The pods of an Etcd's members. They aren't cached: this controller deletes some of them, and a cache may not have
+//! the last deletion yet.
 
 use api::{labels, names, v1alpha1::Etcd};
 use jiff::{SignedDuration, Timestamp};
@@ -14,8 +14,9 @@ pub(crate) async fn list_pods(client: &Client, etcd: &Etcd) -> Result<Vec<Pod>, 
     list(client, etcd, &labels::of_member_pods(&etcd.name_any())).await
 }
 
-/// The pods of the `wanted` members by name, since a list makes the API server go through the whole namespace. They are
-/// only listed if all are to go, or if the StatefulSet has `counted` another number.
+/// Reads the pods of the `wanted` members by name, because a list makes the API server go through the whole namespace.
+///
+/// Falls back to a list if no pod is wanted, or if the StatefulSet has `counted` another number than was found.
 pub(crate) async fn read_pods(
     client: &Client,
     etcd: &Etcd,
@@ -60,8 +61,8 @@ pub(crate) fn is_ready(pod: &Pod) -> bool {
     pod_condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
 }
 
-/// Whether the pod has been ready for long enough that another member can leave: etcd refuses to remove one until the others
-/// have been connected for five seconds.
+/// Whether the pod has been ready for long enough that another member can leave: etcd refuses to remove one until the
+/// others have been connected for five seconds.
 pub(crate) fn is_settled(pod: &Pod, now: Timestamp) -> bool {
     const SETTLED_AFTER: SignedDuration = SignedDuration::from_secs(7);
     let since = pod_condition(pod, "Ready").and_then(|ready| ready.last_transition_time.as_ref());
@@ -88,7 +89,7 @@ pub(crate) fn running_container<'a>(pod: &'a Pod, name: &str) -> Option<&'a Cont
     container_statuses(pod).find(is_running)
 }
 
-/// Why a container of the pod doesn't run, in the word of Kubernetes, such as `ImagePullBackOff`.
+/// Why a container of the pod doesn't run, as Kubernetes names it, such as `ImagePullBackOff`.
 pub(crate) fn waiting_reason(pod: &Pod) -> Option<&str> {
     container_statuses(pod)
         .filter_map(|status| status.state.as_ref()?.waiting.as_ref()?.reason.as_deref())

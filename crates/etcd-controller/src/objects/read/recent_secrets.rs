@@ -1,4 +1,5 @@
-//! Remembers the Secrets that an Etcd refers to for the reconciles that follow at once, as when its members start.
+//! Caches the Secrets that an Etcd refers to for a few seconds. That saves requests in a burst of reconciles, as when
+//! its members start.
 
 use std::{collections::HashMap, time::Duration};
 

@@ -18,8 +18,11 @@ pub(crate) fn applied_storage(set: &StatefulSet) -> Option<Storage> {
     serde_json::from_value(AppliedState::of(set).storage?).ok()
 }
 
-/// What earlier specs have asked for in place of `wanted`. Besides the [applied](applied_storage) spec, that is the one in the
-/// claim template: claims may have followed it, even if the edit was taken back before it counted as applied.
+/// The class and size that earlier specs have asked for, to detect an edit by comparing them with `wanted`.
+///
+/// Both the [applied](applied_storage) spec and the claim template count: claims may have followed the template, even
+/// if its edit was taken back before it counted as applied. The result has the larger size, and a class that differs
+/// from `wanted` if either does.
 pub(crate) fn storage_before(set: &StatefulSet, wanted: &Storage) -> Option<Storage> {
     let (applied, template) = (applied_storage(set)?, storage(set)?);
     Some(Storage {

@@ -58,7 +58,8 @@ pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) 
         members: {
             let (store, changed) =
                 cache::watch_children(context.watched(), readiness, watched_part_of_member);
-            // By label, as `Caches::members_of` finds them: one without an owner may hold up a reconcile.
+            // Members are mapped to their Etcd by label, as in `Caches::members_of`: one without an owner may block a
+            // reconcile too.
             controller = controller.watches_stream(changed, |member| {
                 let etcd = member.labels().get(labels::OWNED_BY)?;
                 Some(ObjectRef::new(etcd).within(&member.namespace_any()))
@@ -71,11 +72,12 @@ pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) 
     (controller, caches)
 }
 
-/// The part of an Etcd whose changes wake this controller. Most of the status is written by controllers that follow it.
+/// The part of an Etcd whose changes wake this controller. Most of the status is left out, because other controllers
+/// write it in response to this one.
 fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
     let meta = etcd.meta();
     let status = etcd.0.as_ref().ok().and_then(|etcd| etcd.status.as_ref());
-    // The next step of a change follows when this one is reported.
+    // Reporting a step of a change wakes the controller for the next step.
     let step = status
         .and_then(|status| status.last_operation.as_ref())
         .filter(|last| last.state == LastOperationState::Processing)
@@ -106,7 +108,7 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
                     data_volumes_ready::DIFFERENT | data_volumes_ready::RESTART_REQUIRED
                 )
             }),
-        // A reconcile that follows at once doesn't see this error yet, and must not leave it behind.
+        // The reconcile right after a failure may not see the error in its cache yet, and so wouldn't clear it.
         status.is_some_and(|status| !status.last_errors.is_empty()),
         etcd.0
             .as_ref()
@@ -116,8 +118,8 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
     )
 }
 
-/// What `status.backupSecrets` depends on, besides the spec and the Secrets. The chain is among it because a steward may get a new
-/// key before the next poll finds it.
+/// What `status.backupSecrets` depends on, besides the spec and the Secrets. The newest chain is included because a
+/// steward may start to use a new key before the next poll finds it.
 pub(crate) fn backup_secrets_inputs(etcd: &Etcd) -> impl PartialEq + Serialize + use<> {
     (
         etcd.is_of_etcd_druid(),
@@ -126,7 +128,8 @@ pub(crate) fn backup_secrets_inputs(etcd: &Etcd) -> impl PartialEq + Serialize +
     )
 }
 
-/// The annotation that requests a reconcile is removed when the custodian has reported on the change.
+/// The condition `AllMembersUpdated` and its generation, while a reconcile is requested. The request's annotation is
+/// only removed when the custodian has updated that condition.
 fn awaited_report(etcd: &Guarded<Etcd>) -> Option<(bool, Option<i64>)> {
     let requested = etcd
         .0
@@ -142,13 +145,20 @@ pub(crate) fn has_logins(etcd: &Etcd) -> bool {
     etcd.spec.etcd.authentication.is_some() || etcd.spec.etcd.auth_secret_ref.is_some()
 }
 
-/// What EtcdUsers depend on in the status: whether the Etcd serves, and whether its members replace certificates.
-pub(crate) fn access_state(etcd: &Etcd) -> (bool, bool) {
+/// The part of an Etcd's status that EtcdUsers depend on.
+#[derive(PartialEq, Serialize)]
+pub(crate) struct AccessState {
+    pub(crate) is_ready: bool,
+    /// Whether the members are replacing their certificates.
+    pub(crate) is_rotating: bool,
+}
+
+pub(crate) fn access_state(etcd: &Etcd) -> AccessState {
     let tls = etcd.condition(tls_ready::TYPE);
-    (
-        etcd.condition(ready::TYPE).is_some_and(Condition::is_true),
-        tls.is_some_and(|tls| tls.reason == tls_ready::ROTATING),
-    )
+    AccessState {
+        is_ready: etcd.condition(ready::TYPE).is_some_and(Condition::is_true),
+        is_rotating: tls.is_some_and(|tls| tls.reason == tls_ready::ROTATING),
+    }
 }
 
 /// The part of a Lease whose changes wake this controller: what a member records there in place of an EtcdMember.
@@ -188,7 +198,7 @@ fn watched_part_of_member(member: &Guarded<EtcdMember>) -> impl PartialEq + use<
         } = status;
         [etcd_version, storage_version, downgrade_target].map(Clone::clone)
     });
-    // Steps of TLS wait until all members have followed.
+    // Each step of a change of TLS waits until all members report that they have loaded it.
     let followed = status.map(|status| {
         let certificates = (
             status.observed_tls_hash.clone(),

@@ -1,7 +1,8 @@
-//! Reads and writes the settings in the ConfigMap, for each pod template that pods have.
+//! Reads and writes the settings in the ConfigMap, separately for each pod template that is in use.
 //!
-//! The common files are for all pods that have no files of their own, which includes those of earlier releases. Members,
-//! addresses and TLS concern the whole cluster, so they are the same in the files of all templates.
+//! A template has files of its own, with its ID as a prefix, where its settings differ from the *common* files. All
+//! other pods read the common files, including those of earlier releases. Members, addresses and TLS concern the whole
+//! cluster, so they are the same in the files of all templates.
 
 use std::{collections::BTreeMap, mem::swap};
 
@@ -20,8 +21,8 @@ use crate::model::{
 
 type Options = Map<String, Value>;
 
-/// The options by which a member finds the others, and is found.
-const OF_CLUSTER: [&str; 11] = [
+/// The options that concern the whole cluster: those by which a member finds the others, and is found.
+const CLUSTER_OPTIONS: [&str; 11] = [
     "name",
     "data-dir",
     "initial-cluster-token",
@@ -38,16 +39,16 @@ const OF_CLUSTER: [&str; 11] = [
 /// The settings that may depend on a pod's image, volumes, variables or resources.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Settings {
-    /// etcd's options, but for those of the whole cluster.
+    /// etcd's options, except for [`CLUSTER_OPTIONS`].
     pub(super) etcd: Options,
-    /// Has only the stores, and their keys and scratch space.
+    /// The stores, with their keys and scratch space. All other fields of the `BackupSpec` are unset.
     stores: BackupSpec,
 }
 
 impl Settings {
-    /// `etcd` is the configuration of any member.
+    /// Extracts the settings from the options of any one member, and from the spec of the backups.
     pub(crate) fn new(mut etcd: Options, mut backup: BackupSpec) -> Self {
-        etcd.retain(|name, _| !OF_CLUSTER.contains(&name.as_str()));
+        etcd.retain(|name, _| !CLUSTER_OPTIONS.contains(&name.as_str()));
         let mut stores = BackupSpec::default();
         swap_stores(&mut stores, &mut backup);
         Self { etcd, stores }
@@ -57,7 +58,7 @@ impl Settings {
         self.stores == other.stores
     }
 
-    /// What pods of this template read.
+    /// The settings that pods of this template read. Without a template, the common ones.
     pub(super) fn read(config: &ConfigMap, template: Option<&str>) -> Option<Self> {
         let steward = steward_config(text(config, template, FILE)?)?;
         let of_first = etcd_file(&steward.cluster.members.first()?.name);
@@ -72,10 +73,11 @@ pub(crate) fn options_hash(config: &ConfigMap, template: Option<&str>, member: &
     Some(etcd_config_hash(&options))
 }
 
+/// All settings in a ConfigMap.
 #[derive(Debug)]
 pub(super) struct SettingsByTemplate {
     common: Settings,
-    /// By the ID of the template.
+    /// The settings of single templates, by their ID.
     own: BTreeMap<String, Settings>,
 }
 
@@ -93,7 +95,7 @@ impl SettingsByTemplate {
         })
     }
 
-    /// Pods whose template has no ID can only read the common files.
+    /// Sets the settings of a template. Without an ID, its pods can only read the common files, so those are set.
     pub(super) fn set(&mut self, template: Option<&str>, settings: Settings) {
         match template {
             Some(id) => drop(self.own.insert(id.to_owned(), settings)),
@@ -105,7 +107,8 @@ impl SettingsByTemplate {
         self.own.remove(template);
     }
 
-    /// Combines the settings with the cluster in the common files. A template only gets the files that differ.
+    /// Writes the settings into the ConfigMap. The options of the whole cluster are taken from its common files. A
+    /// template only gets the files that differ from the common ones.
     pub(super) fn write(&self, config: &mut ConfigMap) -> Result<(), EncodeError> {
         let common = files_with(&self.common, config)?;
         let mut all = common.clone();
@@ -136,12 +139,14 @@ fn template_ids(config: &ConfigMap) -> impl Iterator<Item = &str> {
     names.filter_map(|name| template_of(config, name))
 }
 
+/// The template's ID, if `file` is named `<id>.<common file>`.
 fn template_of<'a>(config: &ConfigMap, file: &'a str) -> Option<&'a str> {
     let (id, common) = file.split_once('.')?;
     config.data.as_ref()?.contains_key(common).then_some(id)
 }
 
-/// The common files with other settings. A file that has them already keeps its text: stewards restart when a byte changes.
+/// A copy of the common files with these `settings`. A file that has them already keeps its text, because stewards
+/// restart when a byte changes.
 fn files_with(settings: &Settings, config: &ConfigMap) -> Result<BTreeMap<String, String>, EncodeError> {
     let mut files = config.data.clone().unwrap_or_default();
     files.retain(|name, _| template_of(config, name).is_none());
@@ -165,7 +170,7 @@ fn files_with(settings: &Settings, config: &ConfigMap) -> Result<BTreeMap<String
             let mut options = text(config, None, &name)
                 .and_then(etcd_options)
                 .unwrap_or_default();
-            options.retain(|name, _| OF_CLUSTER.contains(&name.as_str()));
+            options.retain(|name, _| CLUSTER_OPTIONS.contains(&name.as_str()));
             options.extend(settings.etcd.clone());
             let text = EncodeError::yaml(&name, &options)?;
             files.insert(name, text);

@@ -1,4 +1,4 @@
-//! Whether the members serve with the setup that is applied, by their records and the StatefulSet's status.
+//! Finds out whether the members serve with the applied setup, from their records and the StatefulSet's status.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! Marks PersistentVolumeClaims, and deletes them with their data where the Etcd allows it. The StatefulSet could delete
-//! them too, but it is scaled to 0 when an Etcd hibernates, and deleted when volumes change.
+//! Marks PersistentVolumeClaims, and deletes them with their data where the Etcd allows it.
+//!
+//! The StatefulSet's own retention policy isn't used for that: it would delete all data when an Etcd hibernates, which
+//! scales the StatefulSet to 0, and when volumes change, which deletes the StatefulSet.
 
 use api::{labels::annotation, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -32,7 +34,7 @@ pub(crate) async fn own_claim(
     Ok(claim)
 }
 
-/// Sets or removes the mark of a claim. The UID keeps it from another claim that has got the name since.
+/// Sets or removes the mark of a claim. The UID in the patch makes it fail if another claim has got the name meanwhile.
 pub(crate) async fn mark_claim(
     client: &Client,
     claim: &PersistentVolumeClaim,
@@ -62,8 +64,8 @@ pub(crate) async fn delete_claim(context: &Context, etcd: &Etcd, name: &str) -> 
     Ok(())
 }
 
-/// Deletes the claims of all members, also of those that were scaled in before. An Etcd that has never run leaves the
-/// claims of an earlier one of this name alone.
+/// Deletes the claims of all members, also of those that were scaled in before. If the Etcd has never recorded a
+/// cluster, claims that are older than it stay: they have the data of an earlier Etcd of this name.
 pub(crate) async fn delete_all_claims(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
     for claim in list_claims(client, etcd).await?.values() {
         if is_recorded(etcd) || claim.creation_timestamp() >= etcd.creation_timestamp() {

@@ -1,7 +1,7 @@
-//! Druid's finalizer on the Secrets that Etcds name.
+//! Protects the Secrets that an Etcd names with Druid's finalizer, and releases them when no Etcd names them any more.
 //!
-//! Secrets are never listed. To find one that the spec doesn't name any more, `status.protectedSecrets` has its name from
-//! before it gets the finalizer until it is released.
+//! Secrets are never listed. So `status.protectedSecrets` records the name of each one before it gets the finalizer,
+//! and until it is released. Otherwise a Secret that the spec has ceased to name would keep its finalizer for ever.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +24,10 @@ use crate::{
     },
 };
 
-/// Releases the Secrets that the Etcd has ceased to name. If `protects`, those that it names get the finalizer.
-/// Otherwise, only those are recorded that have it already, as from etcd-druid. `read` saves reading them again.
+/// Releases the Secrets that the Etcd has ceased to name, and records the protected ones.
+///
+/// With `protects`, all Secrets that the Etcd names get the finalizer. Without it, only those are recorded that have
+/// the finalizer already, for example from etcd-druid. `read` has the Secrets if the caller has read them.
 pub(crate) async fn hold_secrets(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -37,18 +39,18 @@ pub(crate) async fn hold_secrets(
         None => &dereference(ctx.client(), ctx.caches, etcd).await?,
     };
     let named = secrets_of_user(etcd);
-    let is_held = |secret: &Secret| secret.finalizers().iter().any(|name| name == finalizer::DRUID);
+    let is_protected = |secret: &Secret| secret.finalizers().iter().any(|name| name == finalizer::DRUID);
     // The API server adds no finalizer to an object that is being deleted.
     let mut wanted: Vec<&Secret> = named
         .iter()
         .filter_map(|name| referenced.secrets.get(name))
-        .filter(|secret| is_held(secret) || (protects && secret.metadata.deletion_timestamp.is_none()))
+        .filter(|secret| is_protected(secret) || (protects && secret.metadata.deletion_timestamp.is_none()))
         .collect();
     let names: BTreeSet<String> = wanted.iter().map(|secret| secret.name_any()).collect();
     if names != recorded(etcd) {
         replace_record(ctx, etcd, &names).await?;
     }
-    wanted.retain(|secret| !is_held(secret));
+    wanted.retain(|secret| !is_protected(secret));
     for secret in wanted {
         ctx.caches.recent_secrets.forget(etcd);
         let secret = secret.metadata.clone().into_response_partial::<Secret>();
@@ -66,6 +68,7 @@ pub(crate) async fn release_secrets(ctx: StepContext<'_>, etcd: &Etcd) -> Result
     release(ctx, etcd, &recorded(etcd) | &secrets_of_user(etcd)).await
 }
 
+/// Releases the recorded Secrets that aren't among `names`, and then records `names`.
 async fn replace_record(
     ctx: StepContext<'_>,
     etcd: &Etcd,
@@ -103,7 +106,8 @@ async fn release(ctx: StepContext<'_>, etcd: &Etcd, names: BTreeSet<String>) -> 
     Ok(())
 }
 
-/// Etcds that are being deleted don't count: two of them would leave the Secret to each other.
+/// Whether any Etcd in the namespace names the Secret. Etcds that are being deleted don't count: two of them would each
+/// leave the release to the other.
 fn is_named(ctx: StepContext<'_>, etcd: &Etcd, secret: &str) -> bool {
     let names_it = |other: &Etcd| {
         other.metadata.namespace == etcd.metadata.namespace

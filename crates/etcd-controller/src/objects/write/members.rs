@@ -10,7 +10,8 @@ use operator::{RequestError, request_error};
 
 use crate::objects::{context::StepContext, requests::beside};
 
-/// Changes the orders of a member, in each object that may be its record. `action` completes the message of an error.
+/// Changes the orders of a member in its EtcdMember, its Lease, or both, wherever it may report. `action` describes the
+/// change in the message of an error.
 pub(crate) async fn annotate_member(
     ctx: StepContext<'_>,
     etcd: &Etcd,

@@ -1,7 +1,7 @@
 //! Makes kubelets update the ConfigMap and the Secrets that the members mount.
 //!
-//! A kubelet writes these files only when it syncs the pod: every 60 to 90 seconds, and when the pod changes. Replacing a
-//! CA or switching TLS would wait that long for each of its steps.
+//! A kubelet writes these files only when it syncs the pod: every 60 to 90 seconds, and when the pod changes. Replacing
+//! a CA or switching TLS would wait that long for each of its steps.
 
 use std::ops::RangeBounds;
 
@@ -18,8 +18,8 @@ use tracing::warn;
 
 use crate::{model::operation::observed_generation, objects::read::pods::list_pods};
 
-/// Annotates the pods with these `ordinals` if `change` has changed an object that they mount. A failure is only logged:
-/// the kubelets' periodic sync brings the files too.
+/// Annotates the pods with these `ordinals` if `change` has changed an object that they mount. A failure is only
+/// logged: the kubelets' periodic sync brings the files too.
 pub(crate) async fn refresh_mounts(
     client: &Client,
     etcd: &Etcd,
@@ -28,7 +28,7 @@ pub(crate) async fn refresh_mounts(
 ) {
     let may_be_mounted = match change {
         Change::None => false,
-        // A new Etcd gets its pods after what they mount.
+        // The pods of a new Etcd are created after the objects that they mount.
         Change::Created => observed_generation(etcd).is_some(),
         Change::Updated => true,
     };

@@ -1,4 +1,5 @@
-//! Client certificates for EtcdUsers, from wherever the Etcd has its own. A client gets none that the members would refuse.
+//! Client certificates for EtcdUsers, from the same signer as the Etcd's own. A client never gets a certificate that
+//! the members would refuse.
 
 use api::{
     conditions::{policy_met, user_ready},
@@ -32,9 +33,9 @@ pub(super) struct ClientPort<'a> {
     signer: Signer<'a>,
 }
 
-/// Whom the members trust.
+/// The CAs that the members trust for clients.
 struct Trust {
-    /// The CAs in their Secret. Each etcd loads them when it starts.
+    /// The CAs in the members' Secret. An etcd only loads them when it starts, so it may not have all of them yet.
     cas: Bundle,
     /// The stewards' certificate. All members accept it, also while a CA is replaced.
     of_stewards: Bundle,
@@ -95,7 +96,7 @@ impl<'a> ClientPort<'a> {
         } else {
             Signer::Nobody
         };
-        let (_, is_rotating) = access_state(etcd);
+        let is_rotating = access_state(etcd).is_rotating;
         let trust = Trust {
             cas: bundle(&applied, tls::CLIENT_CA),
             of_stewards: bundle(&applied, tls::CLIENT_CERT),
@@ -151,8 +152,8 @@ impl<'a> ClientPort<'a> {
         newest.or_else(|fault| existing.ok_or(fault)).map(Some)
     }
 
-    /// Why the members would refuse a new certificate. When the CA of an issuer changes, cert-manager doesn't issue theirs
-    /// again, so they may not learn of it for weeks.
+    /// The fault if the members would refuse a new certificate. When the CA of an issuer changes, cert-manager doesn't
+    /// issue the members' certificates again, so they may not learn of the new CA for weeks.
     fn unknown_ca(&self) -> Fault {
         let etcd = self.etcd.name_any();
         let cause = if matches!(self.signer, Signer::Issuer(_)) && !self.trust.is_rotating {
@@ -170,7 +171,7 @@ impl<'a> ClientPort<'a> {
         Fault::new(user_ready::ETCD_NOT_READY, cause)
     }
 
-    /// What cert-manager has issued.
+    /// Requests a certificate from cert-manager; `None` until it is issued.
     async fn request(
         &self,
         metadata: ObjectMeta,
@@ -186,7 +187,8 @@ impl<'a> ClientPort<'a> {
             return Ok(None);
         };
         cert_manager::own_secret(client, &secret, &request).await?;
-        // cert-manager issues nothing when the CA changes, but does when the Secret is gone.
+        // cert-manager issues no new certificate when the CA changes, but does when the Secret is gone. So the Secret
+        // is deleted if the stewards have a newer certificate of another CA.
         let issued = bundle(&secret, "tls.crt");
         let (in_use, of_stewards) = (self.trust.in_use(), &self.trust.of_stewards);
         let begin = |bundle: &Bundle| bundle.leaf().map(|leaf| leaf.validity().start);

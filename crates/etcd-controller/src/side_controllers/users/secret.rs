@@ -37,8 +37,8 @@ use crate::{
 /// etcd refuses longer passwords.
 const MAX_PASSWORD_BYTES: usize = 72;
 
-/// With authentication on, the gateway refuses the certificate in `<etcd>-client-tls` for its common name. That name has
-/// to stay, because it may be a user.
+/// Whether clients of the JSON gateway need a certificate of their own. With authentication on, the gateway refuses the
+/// one in `<etcd>-client-tls`, because it has a common name. That name has to stay, because it may be a user.
 pub(super) fn wants_gateway_secret(etcd: &Etcd) -> bool {
     etcd.spec.etcd.enable_grpc_gateway() && has_logins(etcd) && serves_managed_clients(etcd)
 }
@@ -93,7 +93,7 @@ impl<'a> Secrets<'a> {
         reread_after(self.expiries.iter().copied(), Timestamp::now().as_second())
     }
 
-    /// Returns the user's password, if it has one.
+    /// Writes the user's Secret, and returns its password, if it has one.
     pub(super) async fn apply_for_user(&mut self, user: &EtcdUser) -> Result<Option<String>, Fault> {
         let (name, username, etcd) = (user.name_any(), user.username(), self.etcd);
         if !user.has_password() && !serves_managed_clients(etcd) {
@@ -146,8 +146,8 @@ impl<'a> Secrets<'a> {
         self.apply(secret, issued, certificate, |_, _| {}).await
     }
 
-    /// Writes a Secret with the CAs, a certificate, and what `add` makes of the existing Secret. `issued` is for the
-    /// Certificate of cert-manager.
+    /// Writes a Secret with the CAs, a certificate, and the data that `add` derives from the existing Secret. `issued`
+    /// is the metadata of the Certificate, if cert-manager signs it.
     async fn apply(
         &mut self,
         metadata: ObjectMeta,
@@ -191,7 +191,8 @@ impl<'a> Secrets<'a> {
     }
 }
 
-/// The client Service, which stays right whatever the number of members. Some applications take a URL, and some take none.
+/// The client Service, which stays right whatever the number of members. Some applications take a URL, and some take
+/// none.
 fn endpoints(etcd: &Etcd) -> [(&'static str, String); 2] {
     let config = &etcd.spec.etcd;
     let scheme = if config.client_url_tls.is_some() {

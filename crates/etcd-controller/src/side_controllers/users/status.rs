@@ -14,7 +14,8 @@ use steward_client::StewardError;
 
 use crate::model::error::{CertificateError, ChildError};
 
-/// Why the Secret of an EtcdUser isn't known to work. Unlike its cause it can be cloned, for all users that it concerns.
+/// Why the Secret of an EtcdUser isn't known to work. Unlike the underlying error, it can be cloned for each affected
+/// user.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{message}")]
 pub(super) struct Fault {

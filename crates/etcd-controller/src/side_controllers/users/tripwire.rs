@@ -1,7 +1,8 @@
 //! Notices that the Secret of a user was deleted, without the right to watch Secrets and without polling.
 //!
-//! An empty ConfigMap names each of those Secrets as an owner. When one of them is deleted, Kubernetes' garbage collector removes
-//! that reference, and the watch of the Etcd's children reports the change. The ConfigMap stays, because the Etcd owns it too.
+//! An empty ConfigMap names each of those Secrets as an owner. When one of them is deleted, Kubernetes' garbage
+//! collector removes that reference, and the watch of the Etcd's children reports the change. The ConfigMap stays,
+//! because the Etcd owns it too.
 
 use api::{Namespaced as _, labels::component, names, v1alpha1::Etcd};
 use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::OwnerReference};
@@ -15,7 +16,7 @@ use crate::objects::{
     write::{apply_child, child_meta},
 };
 
-/// Changes whenever one of the Secrets is deleted.
+/// A value that changes whenever one of the Secrets is deleted.
 pub(super) fn state(caches: &Caches, etcd: &Etcd) -> Option<String> {
     let name = names::user_secrets_tripwire(&etcd.name_any());
     caches
@@ -24,7 +25,8 @@ pub(super) fn state(caches: &Caches, etcd: &Etcd) -> Option<String> {
         .resource_version()
 }
 
-/// A failure is only logged: the next resync finds a missing Secret too.
+/// Makes the `secrets` owners of the ConfigMap. A failure is only logged, because the next resync finds a missing
+/// Secret too.
 pub(super) async fn set(context: &Context, caches: &Caches, etcd: &Etcd, secrets: &[OwnerReference]) {
     if secrets.is_empty() {
         return;
