@@ -1,5 +1,5 @@
 #!/bin/bash
-# Test the chart's alerts, and the health checks for Argo CD and Flux.
+# Test the chart's alerts and dashboards, and the health checks for Argo CD and Flux.
 # shellcheck source=../cluster/lib.sh
 . "$(dirname "$0")/../cluster/lib.sh"
 "$HERE/build.sh" helm promtool health-checks
@@ -22,5 +22,17 @@ diff <(grep -o 'docs/runbooks/.*md' "$folder/rules.yaml" | sort -u) \
 changed=$(rules --set=monitoring.alerts.rules.{EtcdTaskStuck.enabled=false,EtcdSlowDisk.threshold=0.125})
 [[ $changed != *EtcdTaskStuck* && $changed == *"> 0.125"* ]] || die "monitoring.alerts.rules has no effect"
 if rules --set monitoring.alerts.rules.Misspelled.for=1m &>/dev/null; then die "an unknown alert is accepted"; fi
+
+dashboards=(deploy/helm/druid/monitoring/*.json)
+undescribed=$(jq -r '.uid as $uid | .panels[] | select((.description // "") == "") | "\($uid): \(.title)"' "${dashboards[@]}")
+[[ -z $undescribed ]] || die "panels without a description: $undescribed"
+# Each query becomes a recording rule, so that promtool parses all of them, and tests can refer to them.
+jq -s '{groups: [{name: "dashboards", rules: [.[] | .uid as $dashboard | .panels[] | .title as $title | .targets[] | {
+  record: "panel",
+  labels: {$dashboard, $title, ref: .refId},
+  expr: (.expr | gsub("\\$namespace"; "ns") | gsub("\\$etcd"; "a") | gsub("\\$__rate_interval"; "5m"))
+}]}]}' "${dashboards[@]}" >"$folder/queries.yaml"
+cp e2e/monitoring/dashboards.yaml "$folder"
+promtool test rules "$folder/dashboards.yaml"
 
 health-checks deploy/gitops e2e/monitoring/health.yaml
