@@ -1,5 +1,17 @@
-//! The annotations by which Druid's programs instruct each other, as types. Programs of different releases run side by
-//! side, so keys and values keep their spelling.
+//! The annotations by which Druid's programs instruct each other, as types.
+//!
+//! # Invariants
+//!
+//! - Keys and values never change their spelling, because programs of different releases run side by side.
+//! - An order for a recovery that can't be decoded is still an order, and is written back unchanged. Taking it for none
+//!   could let a member serve its old data beside the recovered cluster: a split brain. Other values that can't be
+//!   decoded count as absent.
+//!
+//! # Example
+//!
+//! `main` is scaled from three members to one. The etcd-controller applies [`OrderChange::Leaves`] to the record of
+//! `main-2`, and only then has the member removed from the cluster. The steward of `main-2` reads
+//! [`MemberOrders::leaves`], so it doesn't take the removal for an accident, and doesn't join again.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +24,11 @@ use crate::{
     v1alpha1::{Etcd, EtcdMember, PodAddress, Recovery},
 };
 
-/// By the ordinal of the pod.
+/// The addresses of pods, by their ordinals.
 pub type PodAddresses = BTreeMap<u32, PodAddress>;
 
-/// What the etcd-controller tells a member's steward, and notes about the member. It is on the member's record: its
-/// EtcdMember or its Lease.
+/// The etcd-controller's instructions for a member's steward, and its notes about the member. They are annotations of
+/// the member's record: its EtcdMember or its Lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberOrders {
     /// The member was added to a formed cluster, and doesn't vote yet.
@@ -30,12 +42,14 @@ pub struct MemberOrders {
     pub members: Option<u32>,
     /// When the last replacement of the member's serving pod began.
     pub pod_replaced_at: Option<Timestamp>,
+    /// Since when the member's volume is known to be lost.
     pub volume_lost_since: Option<Timestamp>,
-    /// The addresses of pods that were new when this was written.
+    /// The addresses of new pods, for the time in which DNS may not have them yet.
     pub addresses: PodAddresses,
 }
 
 impl MemberOrders {
+    /// Reads the orders from the annotations of a record.
     pub fn of(record: &impl Resource) -> Self {
         let get = |key: &str| record.annotations().get(key);
         let time = |key: &str| get(key).and_then(|text| text.parse().ok());
@@ -74,8 +88,8 @@ impl MemberOrders {
 }
 
 impl Etcd {
-    /// The StatefulSet for whose move `druidctl adopt` tries this Etcd. Such an Etcd has no members, and must not change
-    /// anything that outlasts it.
+    /// The name of the StatefulSet, if `druidctl adopt` has created this Etcd only as a trial for adopting it. Such an
+    /// Etcd has no members, and must not change anything that outlasts it.
     pub fn trial_for(&self) -> Option<&String> {
         let annotations = self.metadata.annotations.as_ref()?;
         annotations
@@ -101,7 +115,7 @@ pub enum RecoveryOrder {
     #[default]
     None,
     Given(Box<Recovery>),
-    /// There is an order, with this text that can't be decoded.
+    /// There is an order, but its text can't be decoded.
     Unreadable(String),
 }
 
@@ -110,7 +124,8 @@ impl RecoveryOrder {
         serde_json::from_str(text).map_or_else(|_| Self::Unreadable(text.to_owned()), Self::Given)
     }
 
-    /// The recovery, if it is readable. Only [`Self::None`] says that there is none.
+    /// The recovery, if the order is readable. A result of `None` doesn't prove that there is no recovery: only
+    /// [`Self::None`] does.
     pub fn given(&self) -> Option<&Recovery> {
         match self {
             Self::Given(recovery) => Some(recovery),
@@ -161,7 +176,8 @@ impl OrderChange {
     }
 }
 
-/// What a StatefulSet was last applied for. One of etcd-druid or of an earlier release lacks some or all of it.
+/// The state of the Etcd for which a StatefulSet was last applied. A StatefulSet of etcd-druid or of an earlier release
+/// lacks some or all of these annotations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedState {
     /// The generation of the Etcd.

@@ -1,8 +1,22 @@
-//! Whether the store of today's spec has a chain of snapshots under today's keys.
+//! Decides whether a restore with the current spec and Secrets would find a chain of snapshots, and could read it.
 //!
-//! Stewards record the [`ChainIdentity`] of what they store. The spec and its Secrets give the [`BackupAccess`] that a restore
-//! would have. Each condition on backups, and each step that stops or deletes, asks [`BackupAccess::opens`]. See
-//! docs/design/0046-ready-is-a-comparison.md.
+//! Stewards record the [`ChainIdentity`] of what they store: its store, and the keys that it needs. The spec and its
+//! Secrets give the [`BackupAccess`] that a restore would have. [`BackupAccess::opens`] compares the two, without
+//! reading the store. See docs/design/0046-ready-is-a-comparison.md.
+//!
+//! # Invariants
+//!
+//! - That a snapshot was once stored proves nothing after the store or a key has changed. So the conditions on backups,
+//!   and the steps that rely on backups before they delete something, compare again each time.
+//! - A chain needs the keys of all its snapshots, not only those of the newest. A restore reads every one of them.
+//! - Keys that haven't been read yet are a mismatch, so that nothing relies on backups that may be unreadable.
+//!
+//! # Example
+//!
+//! The full snapshot of `main` is encrypted with key `a`. The user adds key `b`, which the next delta snapshots use, so
+//! the chain needs both. `main` hibernates, and the user removes `a`. No steward runs that could notice, but the
+//! comparison fails with `EncryptionKeyMissing`. `BackupReady` stops being True, so deleting the Etcd would leave its
+//! volumes. Putting `a` back undoes this.
 
 mod secrets;
 #[cfg(test)]
@@ -71,7 +85,8 @@ impl Mismatch {
         }
     }
 
-    /// Whether a restore is known not to get the chain.
+    /// Whether a restore is certain to fail for this chain. Keys that are unknown may turn out to fit, and a chain in
+    /// plain text can still be read.
     pub fn prevents_restore(&self) -> bool {
         !matches!(self, Self::KeysUnknown | Self::NotEncrypted)
     }
@@ -120,7 +135,8 @@ impl BackupAccess {
         })
     }
 
-    /// Whether `chain` is in this store, opens with these keys, and is protected as the spec wants it.
+    /// Checks that `chain` is in this store, can be read with these keys, and is encrypted and signed as the spec
+    /// requires.
     pub fn opens(&self, chain: &ChainIdentity) -> Result<(), Mismatch> {
         if chain.store != self.store {
             return Err(Mismatch::OtherStore {
@@ -131,6 +147,7 @@ impl BackupAccess {
         if let Some(name) = &self.missing_secret {
             return Err(Mismatch::SecretMissing(name.clone()));
         }
+        // An address that is unknown on either side doesn't count as different.
         if matches!((&chain.address, &self.address), (Some(stored), Some(wanted)) if stored != wanted) {
             return Err(Mismatch::OtherAddress);
         }
@@ -152,7 +169,8 @@ impl BackupAccess {
         Ok(())
     }
 
-    /// The identity of a snapshot that is stored now: it gets the last key of each kind.
+    /// The identity that a snapshot would get if it were stored with this access. A new snapshot uses only the last
+    /// encryption key and the last signing key.
     pub fn new_snapshot(&self) -> ChainIdentity {
         let mut identity = self.any_chain();
         for keys in [&mut identity.keys.encryption, &mut identity.keys.signing] {
@@ -161,7 +179,8 @@ impl BackupAccess {
         identity
     }
 
-    /// The identity of a chain of which it is only known that it opens now: it may need each of the keys.
+    /// The identity to assume for a chain that can be read with this access, but whose keys weren't recorded. It may
+    /// need any of the current keys, so all of them count as needed.
     pub fn any_chain(&self) -> ChainIdentity {
         ChainIdentity {
             store: self.store.clone(),
@@ -185,7 +204,8 @@ impl ChainIdentity {
 }
 
 impl Etcd {
-    /// What the etcd-controller has read in the Secrets of the backups. `None` if the spec names other Secrets by now.
+    /// What the etcd-controller has read in the Secrets of the backups. `None` if it hasn't read them, or if the spec
+    /// has since been changed to name other Secrets.
     pub fn backup_secrets(&self) -> Option<&BackupSecrets> {
         let secrets = self.status.as_ref()?.backup_secrets.as_ref()?;
         let wanted = self.spec.backup.compared_secrets();
@@ -200,6 +220,7 @@ impl Etcd {
     }
 }
 
+/// The `needed` keys that aren't `present`. Keys are compared by their fingerprints.
 fn missing<'a>(needed: &'a [BackupKey], present: &'a [BackupKey]) -> impl Iterator<Item = &'a BackupKey> {
     needed
         .iter()

@@ -1,5 +1,19 @@
-//! What the steward of a member can do. It may be of any earlier release than the controllers: until its pod is replaced, or
-//! for good if `spec.backup.image` pins it.
+//! Decides what the steward of a member can do.
+//!
+//! A steward may be of any earlier release than the controllers: until its pod is replaced, or permanently if
+//! `spec.backup.image` pins it.
+//!
+//! # Invariants
+//!
+//! - "Has" and "lacks" aren't opposites. A steward that hasn't reported yet is known for neither, so a caller must
+//!   choose the question whose "no" is safe for it.
+//! - The reported names never change, and unknown names are ignored. Programs of different releases read them.
+//!
+//! # Example
+//!
+//! During an update of Druid, `main-0` and `main-1` report `Encrypt`, and `main-2` reports a list without it.
+//! [`Capability::lacked_by`] returns `main-2`, whose steward would store backups in plain text. If `main-2` had no
+//! status yet, `lacked_by` would return `None`, but [`Capability::is_shared_by`] would still be false.
 
 mod compat;
 
@@ -20,7 +34,7 @@ pub enum Capability {
     Downgrade,
     /// Takes part in a recovery from the loss of the quorum.
     Recover,
-    /// Its image has the command `prune`, and `compact` takes `--etcd-uid` and `--verify`.
+    /// Has an image with the command `prune`, and whose `compact` takes `--etcd-uid` and `--verify`.
     JobsByEtcdUid,
     /// Leaves `defragmentationSchedule` to the opstask-controller.
     DefragmentByTask,
@@ -30,7 +44,8 @@ pub enum Capability {
     Encrypt,
     /// Hashes the keyspace, and its image has the command `prove`.
     ProveBackups,
-    /// Its retention counts scheduled snapshots separately, and `explain` takes `--etcd-uid` and `--keep-all`.
+    /// Counts scheduled snapshots separately in retention, and has an `explain` that takes `--etcd-uid` and
+    /// `--keep-all`.
     RetainByTime,
     /// Refuses a snapshot until the Secrets that the caller has read have reached its pod.
     CompareSecrets,
@@ -88,7 +103,10 @@ impl Capability {
         }
     }
 
-    /// Whether the stewards of all members have this. Where a steward would report it, silence counts as no.
+    /// Whether the stewards of all members have this capability.
+    ///
+    /// Each member has to report it. The exception are the capabilities that are older than `status.capabilities`: for
+    /// those, it is enough that no member is known to lack them.
     pub fn is_shared_by(self, members: &[Arc<EtcdMember>]) -> bool {
         if compat::UNREPORTED.contains(&self) {
             return self.lacked_by(members).is_none();
@@ -98,7 +116,7 @@ impl Capability {
         !members.is_empty() && members.iter().all(reports)
     }
 
-    /// The first member whose steward is known to lack this.
+    /// The first member whose steward is known to lack this capability.
     pub fn lacked_by(self, members: &[Arc<EtcdMember>]) -> Option<&EtcdMember> {
         let mut members = members.iter().map(|member| &**member);
         members.find(|member| member.status.as_ref().is_some_and(|status| status.lacks(self)))
@@ -106,7 +124,7 @@ impl Capability {
 }
 
 impl EtcdMemberStatus {
-    /// Whether the steward that has written this is known to lack a capability.
+    /// Whether the steward that has written this status is known to lack a capability.
     pub fn lacks(&self, capability: Capability) -> bool {
         if self.capabilities.is_empty() {
             compat::lacks(self, capability)
@@ -115,7 +133,7 @@ impl EtcdMemberStatus {
         }
     }
 
-    /// Whether the steward that has written this says that it has a capability.
+    /// Whether the steward that has written this status says that it has a capability.
     pub fn reports(&self, capability: Capability) -> bool {
         self.capabilities.iter().any(|name| name == capability.name())
     }

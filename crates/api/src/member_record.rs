@@ -1,8 +1,22 @@
-//! What a member has recorded: in its EtcdMember or, with the feature gate `EtcdMember` off, in annotations of its Lease,
-//! which has the same name. Whoever reads it gets it from here, in the form of an EtcdMember, and needn't know the gate.
+//! Decides which object has a member's record: its EtcdMember, or its Lease of the same name.
 //!
-//! While the gate is switched, a member has both objects. The Lease counts from the time when the member's steward has
-//! reported there, until it has reported in the EtcdMember and removed its report from the Lease.
+//! With the feature gate `EtcdMember` off, a member reports in annotations of its Lease. All readers get the record
+//! from this module, in the form of an EtcdMember, so they needn't know the gate. See
+//! docs/design/0030-reports-in-leases.md.
+//!
+//! # Invariants
+//!
+//! - A member has at most one valid record, even while the gate is being switched and both objects exist. The Lease
+//!   wins whenever it has a status. A steward that returns to its EtcdMember writes that first, and only then removes
+//!   the status from the Lease.
+//! - A record that can't be decoded is an error, never an empty record. Otherwise a member that has had data would look
+//!   like a new one.
+//!
+//! # Example
+//!
+//! The gate is switched off. The etcd-controller writes its orders to the Lease of `main-0`, but the EtcdMember remains
+//! the record, because the Lease has no status yet. The steward then copies its status to the Lease. From that write
+//! on, readers get the Lease and ignore the outdated EtcdMember.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,7 +35,7 @@ use crate::{
 /// An EtcdMember, or why it can't be decoded.
 pub type Record = DeserializeGuard<EtcdMember>;
 
-/// Each heartbeat writes the whole Lease, so it has only so many transitions.
+/// How many of the newest transitions a status in a Lease keeps. Each heartbeat writes the whole Lease again.
 const MAX_TRANSITIONS: usize = 5;
 
 /// Whether a member reports in its Lease.
@@ -29,12 +43,12 @@ pub fn has_status(lease: &Lease) -> bool {
     lease.annotations().contains_key(annotation::MEMBER_STATUS)
 }
 
-/// Whether a Lease is for the reports of a member, which may not have made any yet.
+/// Whether a Lease is meant to be a member's record: it has a status, or the etcd-controller has written orders to it.
 pub fn is_record(lease: &Lease) -> bool {
     has_status(lease) || MemberOrders::of(lease).config_hash.is_some()
 }
 
-/// The record of a member, whose EtcdMember and Lease these are.
+/// Chooses a member's record from its EtcdMember and its Lease. `None` if neither is a record.
 pub fn choose<R: From<Record>>(member: Option<R>, lease: Option<&Lease>) -> Option<R> {
     match lease {
         Some(lease) if has_status(lease) || (member.is_none() && is_record(lease)) => {
@@ -57,7 +71,7 @@ pub fn merge<'a>(members: Vec<Arc<Record>>, leases: impl IntoIterator<Item = &'a
     records.into_values().collect()
 }
 
-/// A status as the value of [`annotation::MEMBER_STATUS`].
+/// Encodes a status as the value of [`annotation::MEMBER_STATUS`], without its older transitions.
 pub fn to_annotation(status: &EtcdMemberStatus) -> serde_json::Result<String> {
     let mut status = status.clone();
     let surplus = status.transitions.len().saturating_sub(MAX_TRANSITIONS);
@@ -65,6 +79,7 @@ pub fn to_annotation(status: &EtcdMemberStatus) -> serde_json::Result<String> {
     serde_json::to_string(&status)
 }
 
+/// Makes an EtcdMember of a Lease. It keeps the Lease's metadata, and so the orders in its annotations.
 fn of_lease(lease: &Lease) -> Record {
     let mut metadata = lease.metadata.clone();
     let annotations = metadata.annotations.as_mut();
@@ -110,7 +125,7 @@ mod tests {
         Arc::new(serde_json::from_value(member).unwrap())
     }
 
-    /// The ID in the record, `none` for a record without a status, and nothing without a record.
+    /// The ID in the record, or `none` for a record without a status.
     fn id(record: &Record) -> &str {
         let status = record.0.as_ref().unwrap().status.as_ref();
         status.and_then(|status| status.id.as_deref()).unwrap_or("none")
@@ -164,7 +179,7 @@ mod tests {
         assert_eq!(found.transitions, status.transitions[20 - MAX_TRANSITIONS..]);
     }
 
-    /// Nothing may take such a member for one that has recorded nothing.
+    /// A member with an unreadable record must not be mistaken for one that has recorded nothing.
     #[test]
     fn an_unreadable_record_is_an_error() {
         let record = choose(

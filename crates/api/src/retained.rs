@@ -1,6 +1,18 @@
-//! Labels and annotations of an Etcd that outlive a tool which replaces all of them, as Gardener does. Pure.
+//! Decides which labels and annotations of an Etcd are put back after a tool has replaced all of them, as Gardener
+//! does. Pure.
 //!
-//! Invariant: no annotation comes back that waives a safeguard. Whoever replaces the Etcd to end the waiver looks like such a tool.
+//! # Invariants
+//!
+//! - An annotation that waives a safeguard never comes back. A user who replaces the Etcd to end the waiver can't be
+//!   told from such a tool.
+//! - An annotation that a user has removed doesn't come back. The annotation `retained` is the marker that tells the
+//!   two cases apart: it is only missing if all annotations were replaced.
+//!
+//! # Example
+//!
+//! `main` has the annotations `suspend-etcd-spec-reconcile` and `skip-snapshot`. Gardener replaces all annotations, and
+//! so removes the marker too. The suspension comes back from `status.retained`. `skip-snapshot` doesn't, so the next
+//! hibernation waits for its snapshot.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +41,7 @@ impl Retained {
         self.labels.is_empty() && self.annotations.is_empty()
     }
 
-    /// The keys of both kinds.
+    /// The keys of the labels and of the annotations.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         self.labels
             .keys()
@@ -45,14 +57,14 @@ impl Etcd {
         self.labels().get(key).or_else(last).map(String::as_str)
     }
 
-    /// What has to be put back. Removing a single annotation is how users take it back, so only the missing marker
-    /// tells of a loss.
+    /// The labels and annotations that have to be put back. Annotations only count as lost if the marker is missing
+    /// too, because removing a single one is how users withdraw it.
     pub fn lost_metadata(&self) -> Retained {
         let mut lost = self.retained().cloned().unwrap_or_default();
         lost.labels
             .retain(|key, value| !value.is_empty() && !self.labels().contains_key(key));
         let present = self.annotations();
-        // Release 0.3.0 has retained waivers too.
+        // A status of release 0.3.0 may have waivers too, so the annotations are filtered again.
         lost.annotations.retain(|key, value| {
             is_restraint(key, value) && !present.contains_key(RETAINED) && !present.contains_key(key)
         });
@@ -71,8 +83,8 @@ impl Etcd {
         Retained { labels, annotations }
     }
 
-    /// What `status.retained` is to have where nothing is put back: only that the Etcd has or had [`OPERATOR_LABEL`]. A takeover
-    /// of all clusters leaves such an Etcd out.
+    /// What `status.retained` is to have for an Etcd whose metadata isn't put back: only that it has or had
+    /// [`OPERATOR_LABEL`]. A takeover of all clusters skips such an Etcd.
     pub fn metadata_to_note(&self) -> Retained {
         let had_label = self.retained_label(OPERATOR_LABEL).is_some();
         Retained {
@@ -85,8 +97,9 @@ impl Etcd {
         self.status.as_ref()?.retained.as_ref()
     }
 
-    /// Whether the label leaves a cluster to etcd-druid that never was Druid's. Nothing moves without that label either, so
-    /// it is enough to know that the Etcd had one: no setting of the installation takes the cluster over then.
+    /// Whether the label reserves a cluster for etcd-druid that Druid has never run. Such a label needn't come back,
+    /// because its absence starts no takeover either. It is enough to record that the Etcd had one, so that a takeover
+    /// of all clusters skips it.
     fn is_only_reserved(&self) -> bool {
         let last = self.retained().and_then(|last| last.labels.get(OPERATOR_LABEL));
         self.wanted_operator() == Some(Operator::EtcdDruid)

@@ -101,7 +101,7 @@ pub enum MemberData {
 }
 
 impl MemberData {
-    /// A reason that this version doesn't know says nothing about the data.
+    /// What a member's reason says about its data. A reason that this version doesn't know says nothing.
     pub fn by_reason(reason: &str) -> Self {
         StartupReason::parse(reason).map_or(Self::Unknown, StartupReason::data)
     }

@@ -1,4 +1,18 @@
-//! Clusters that move between etcd-druid and Druid: how users ask for it, and how controllers tell whose a cluster is.
+//! Decides whether a cluster is etcd-druid's or Druid's, and names what a takeover or a hand-back uses.
+//!
+//! # Invariants
+//!
+//! - A cluster counts as etcd-druid's as long as `TakenOver` is False, so also while its pods are being replaced. Tasks
+//!   and Jobs leave it alone then, because etcd-druid's sidecars may still be using its members and its store.
+//! - The answer doesn't have to wait for the etcd-controller. Other controllers may see the Etcd first.
+//! - Druid's pods never run an image of etcd-druid. A spec that names one gets Druid's default image.
+//!
+//! # Example
+//!
+//! Druid is installed, and the opstask-controller sees `main` before the etcd-controller has set `TakenOver`. The
+//! conditions of `main` have a `lastUpdateTime`, which only etcd-druid sets, so the cluster counts as etcd-druid's. The
+//! user then labels it for Druid. It counts as Druid's once the takeover has replaced all pods, and `TakenOver` is
+//! Unknown or True.
 
 use std::time::Duration;
 
@@ -21,7 +35,8 @@ pub const CONFIG_FILE: &str = "etcd.conf.yaml";
 pub const WRAPPER_IMAGE: &str = "etcd-wrapper";
 const SIDECAR_IMAGES: [&str; 2] = ["etcdbrctl", "etcd-backup-restore"];
 
-/// Three of the periods in which etcd-druid, by default, sets `lastUpdateTime` of its conditions.
+/// etcd-druid counts as stopped if it hasn't set `lastUpdateTime` of any condition for this long. By default, it does
+/// so every 15 seconds.
 pub const STOPPED_AFTER: Duration = Duration::from_secs(45);
 
 /// Whether Druid runs a cluster that etcd-druid has created. Absent for other clusters.
@@ -76,8 +91,8 @@ impl Etcd {
         updates.any(|time| now.duration_since(time.0).as_secs_f64() < STOPPED_AFTER.as_secs_f64())
     }
 
-    /// Whether members run in pods of etcd-druid, or would, or are managed externally. Tasks and Jobs leave such a
-    /// cluster and its backups alone.
+    /// Whether the members run in pods of etcd-druid, would do so if they were started, or are managed externally.
+    /// Tasks and Jobs leave such a cluster and its backups alone.
     pub fn is_of_etcd_druid(&self) -> bool {
         if self.spec.has_external_members() {
             return true;
@@ -85,7 +100,8 @@ impl Etcd {
         if let Some(condition) = self.condition(taken_over::TYPE) {
             return condition.is_false();
         }
-        // Until the etcd-controller has looked, the status shows who wrote it.
+        // Until the etcd-controller has set the condition, the status shows who wrote it: only etcd-druid sets
+        // `lastUpdateTime`, and Druid's selector has the label for the component.
         self.status.as_ref().is_some_and(|status| {
             status
                 .conditions
@@ -105,7 +121,8 @@ impl EtcdSpec {
         !self.externally_managed_member_addresses.is_empty()
     }
 
-    /// `etcd.image`, unless it is etcd-druid's. That has no program `etcd`, so it stands for the default.
+    /// `spec.etcd.image`, or `None` for the default image. etcd-druid's image also gives `None`, because it has no
+    /// `etcd` binary.
     pub fn etcd_image(&self) -> Option<&str> {
         self.etcd
             .image
@@ -113,7 +130,7 @@ impl EtcdSpec {
             .filter(|image| name_and_tag(image).0 != WRAPPER_IMAGE)
     }
 
-    /// `backup.image`, unless it is etcd-druid's, which stands for the default.
+    /// `spec.backup.image`, or `None` for the default image. The image of etcd-druid's sidecar also gives `None`.
     pub fn steward_image(&self) -> Option<&str> {
         self.backup
             .image
@@ -141,7 +158,7 @@ pub fn is_pod_of_etcd_druid(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(has_sidecar)
 }
 
-/// The ConfigMap that records a takeover, and the pod that takes the snapshot before it.
+/// The name of the ConfigMap that records a takeover, and of the pod that takes the snapshot before it.
 pub fn object_name(etcd: &str) -> String {
     format!("{etcd}-takeover")
 }

@@ -1,5 +1,20 @@
+//! Decides which voters of a cluster are foreign, and whether they forbid a new cluster.
+//!
 //! The voters of a cluster are those that etcd lists, not those of the spec. While one Etcd joins another, each has
 //! *foreign* voters: they count for the quorum, and may go on serving when all of the Etcd's own members stop.
+//!
+//! # Invariants
+//!
+//! - No rewind or recovery forms a new cluster while foreign voters may exist. Druid can't stop them, so they could go
+//!   on accepting writes beside the new cluster: a split brain.
+//! - One member's record of a foreign voter is enough, even if that member is down. The record stops counting only when
+//!   the member updates it, a restore replaces its cluster, or a user annotates the Etcd to ignore such voters.
+//!
+//! # Example
+//!
+//! The three members of Etcd `new` have joined the single member of Etcd `old`, and `old-0` has recorded them as
+//! foreign voters. A rewind of `old` would stop only `old-0`. The other three would keep their quorum and the current
+//! data, while `old-0` served the earlier data as a second cluster. So the rewind is refused.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +27,17 @@ use crate::{
     v1alpha1::{BootstrapMember, Etcd, EtcdMemberStatus, ForeignVoter},
 };
 
-/// Whether the member that etcd lists under this name belongs to another Etcd than the member `own`, or to none. The number
-/// of replicas doesn't matter: it changes before or after etcd's list does.
+/// Whether the member that etcd lists as `listed` doesn't belong to the same Etcd as the member named `own`.
+///
+/// Any ordinal counts as the Etcd's own, even one beyond `spec.replicas`. During scaling, the spec and etcd's list of
+/// members don't change at the same moment.
 pub fn is_foreign(own: &str, listed: &str) -> bool {
     let stem = own.rsplit_once('-').map_or(own, |(stem, _ordinal)| stem);
     names::ordinal(stem, None, listed).is_none()
 }
 
-/// The foreign voters that any member has seen when its etcd last answered. Those of a replaced cluster don't count.
+/// The foreign voters that any member saw when its etcd last answered. After a restore, only the members of the
+/// restored cluster count, because the others still describe the cluster that it has replaced.
 pub fn recorded<'a>(statuses: impl IntoIterator<Item = &'a EtcdMemberStatus>) -> BTreeSet<&'a ForeignVoter> {
     let mut statuses: Vec<_> = statuses.into_iter().collect();
     if let Some(restored) = EtcdMemberStatus::restored_cluster(statuses.iter().copied()) {
@@ -31,7 +49,8 @@ pub fn recorded<'a>(statuses: impl IntoIterator<Item = &'a EtcdMemberStatus>) ->
         .collect()
 }
 
-/// Whether the spec no longer names one of the members that the Etcd has joined. Its URLs may have been corrected there.
+/// Whether the user has taken `joined`, a member of the cluster that this Etcd has joined, out of the spec. Only names
+/// are compared, so that correcting a member's URLs doesn't dismiss it.
 pub fn is_dismissed(etcd: &Etcd, joined: &BootstrapMember) -> bool {
     let existing = etcd.spec.etcd.bootstrap_with_existing_cluster.iter();
     existing
@@ -52,7 +71,8 @@ pub fn command_to_ignore(etcd: &Etcd) -> String {
     format!("`kubectl annotate etcd {name} -n {namespace} {IGNORE_FOREIGN_VOTERS}=true`")
 }
 
-/// Why the members, whose records these are, must not be made a new cluster by a rewind or a recovery.
+/// Why a rewind or a recovery must not form a new cluster, as a message for the user. `None` if no foreign voter is in
+/// the way. `statuses` are those of the Etcd's members.
 pub fn objection_to_new_cluster<'a>(
     etcd: &Etcd,
     statuses: impl IntoIterator<Item = &'a EtcdMemberStatus>,

@@ -1,5 +1,7 @@
-//! Fingerprints of the Secrets of backups. The etcd-controller takes them of the Secrets, and a steward of the files that its pod
-//! mounts. They have to stay the same in later versions: a steward may be older than the controller.
+//! Fingerprints of the keys and the store addresses in the Secrets of backups.
+//!
+//! The etcd-controller computes them from the Secrets, and a steward from the files that its pod mounts. The
+//! computation must never change, because a steward may be of an earlier release than the controller.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +47,8 @@ impl SecretRole {
     }
 }
 
-/// Pods don't mount the Secrets of Local and ECS, and the names of Google's buckets are global.
+/// The name of the store's Secret, if its address is compared. Pods don't mount the Secrets of Local and ECS, the names
+/// of Google's buckets are global, and an endpoint in the spec overrides the one in the Secret.
 fn secret_with_address(store: &StoreSpec) -> Option<&str> {
     match store.provider().ok()?? {
         StoreProvider::Local | StoreProvider::Ecs | StoreProvider::Gcs => None,
@@ -69,7 +72,7 @@ impl BackupSpec {
 }
 
 impl BackupSecrets {
-    /// `read` returns the entries of a Secret, and none if there is no such Secret.
+    /// Computes the fingerprints. `read` returns the entries of a Secret, or an empty map if there is no such Secret.
     pub fn new(spec: &BackupSpec, read: impl Fn(SecretRole) -> SecretData) -> Self {
         let address_in = |role: SecretRole| role.secret_name(spec).and_then(|_| address(&read(role)));
         Self {
@@ -93,8 +96,10 @@ impl BackupSecrets {
     }
 }
 
-/// An entry may have several keys of age, and each of them opens its snapshots under any name. `None` if an entry has
-/// anything else: a restore uses no key then.
+/// The fingerprints of the age keys. An entry may have several keys. Its name isn't part of their fingerprints, because
+/// a key decrypts its snapshots under any name.
+///
+/// `None` if an entry has anything else than keys, because a restore then uses no key of the Secret.
 fn encryption_keys(secret: &SecretData) -> Option<Vec<BackupKey>> {
     let mut keys = Vec::new();
     for (name, content) in secret {
@@ -113,7 +118,9 @@ fn encryption_keys(secret: &SecretData) -> Option<Vec<BackupKey>> {
     Some(keys)
 }
 
-/// A signature names its key, so the name is part of the fingerprint. `None` if an entry is no key: a restore uses none then.
+/// The fingerprints of the signing keys. A signature names its key, so the name is part of the fingerprint.
+///
+/// `None` if an entry is no key, because a restore then uses no key of the Secret.
 fn signing_keys(secret: &SecretData) -> Option<Vec<BackupKey>> {
     let key = |(name, content): (&String, &Vec<u8>)| {
         Some(BackupKey {
@@ -124,7 +131,8 @@ fn signing_keys(secret: &SecretData) -> Option<Vec<BackupKey>> {
     secret.iter().map(key).collect()
 }
 
-/// Credentials are left out: they change without moving the store. `None` if the Secret is missing.
+/// The fingerprint of the store's endpoint and account, or `None` if the Secret is missing. Credentials are left out,
+/// because they change while the store stays the same.
 fn address(secret: &SecretData) -> Option<String> {
     let (mut in_json, mut entries) = (Vec::new(), Vec::new());
     for (name, content) in secret {
@@ -144,7 +152,8 @@ fn address(secret: &SecretData) -> Option<String> {
     (!secret.is_empty()).then(|| fingerprint(values))
 }
 
-/// The label keeps the result from being a part of the key's plain SHA-256, which HMAC uses in place of a long key.
+/// 64 bits of a SHA-256 of `parts`. Fingerprints are published in the status, and HMAC uses the plain SHA-256 of a long
+/// key in place of that key. The fixed prefix keeps a fingerprint from revealing a part of that hash.
 fn fingerprint(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
     let mut hash = Sha256::new_with_prefix("druid.gardener.cloud/fingerprint");
     for part in parts {

@@ -1,4 +1,4 @@
-//! Special cases for the stewards of earlier releases. Those of 304eeaf and 539ee5f report no capabilities.
+//! Special cases for the stewards of earlier releases. The stewards of 304eeaf and 539ee5f report no capabilities.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ pub(super) const UNREPORTED: [Capability; 6] = [
     Capability::JobsByEtcdUid,
 ];
 
-/// The two releases are told apart by the fields that they report once their etcd has answered.
+/// Whether a steward that reports no capabilities is known to lack one. The two releases are told apart by the fields
+/// that they report once their etcd has answered. Before that, nothing is known.
 pub(super) fn lacks(status: &EtcdMemberStatus, capability: Capability) -> bool {
     let has_answered = status.etcd_version.is_some() && status.peer_tls_enabled.is_some();
     let is_304eeaf = status.client_tls_enabled.is_none() && status.observed_steward_tls_hash.is_none();
@@ -27,8 +28,11 @@ pub(super) fn lacks(status: &EtcdMemberStatus, capability: Capability) -> bool {
 /// A kubelet updates the files of a Secret within 90 seconds, unless it is configured otherwise.
 const KUBELET_DELAY: SignedDuration = SignedDuration::from_mins(2);
 
-/// Whether a steward may still have other keys than `published`, which is `status.backupSecrets` if that is known to be current.
-/// Stewards up to 0.2.0 use whichever keys their pod has, so only time shows that a change has reached them.
+/// Whether a steward may still use other keys than those in the Secrets. `published` is `status.backupSecrets`, if that
+/// is known to be current.
+///
+/// Stewards up to 0.2.0 use whichever keys their pod has, without comparing them. So only the time since a change shows
+/// that the kubelet has delivered it.
 pub fn may_have_earlier_keys(
     etcd: &Etcd,
     members: &[Arc<EtcdMember>],

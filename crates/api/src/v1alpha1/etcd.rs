@@ -61,6 +61,10 @@ use crate::{
     tolerant::null_as_default,
 };
 
+/// How long a new [`PodAddress`] is used in place of the pod's name, because DNS may not have it yet. `CoreDNS` keeps
+/// an answer for 30 seconds, and a cache on the node as long again.
+const POD_ADDRESS_VALIDITY: SignedDuration = SignedDuration::from_secs(90);
+
 /// The wanted state of an etcd cluster.
 #[skip_serializing_none]
 #[derive(Clone, CustomResource, Debug, Default, Deserialize, KubeSchema, PartialEq, Serialize)]
@@ -318,8 +322,6 @@ pub struct ServiceAccountConfig {
     pub annotations: BTreeMap<String, String>,
 }
 
-// FOLDED: `spec.jobs`: the Jobs that work on the backups of an Etcd.
-
 /// The Jobs that compact and delete the backups.
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -334,11 +336,6 @@ pub struct JobsSpec {
     pub annotations: BTreeMap<String, String>,
 }
 
-// FOLDED: The address of a member's pod, for the time in which DNS may not have it yet.
-
-/// `CoreDNS` keeps an answer for 30 seconds, and a cache on the node as long again.
-const DNS_LAG: SignedDuration = SignedDuration::from_secs(90);
-
 /// The IP address of a pod.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct PodAddress {
@@ -350,10 +347,13 @@ pub struct PodAddress {
 }
 
 impl PodAddress {
-    /// Until when it is used in place of the pod's name. Afterwards DNS counts again: nobody may have been there to report
-    /// a later address.
+    /// Until when the address is used in place of the pod's name. Afterwards DNS decides again, because the pod may
+    /// have got another address while no controller ran to report it.
     pub fn expiry(&self) -> Timestamp {
-        self.since.0.checked_add(DNS_LAG).unwrap_or(Timestamp::MIN)
+        self.since
+            .0
+            .checked_add(POD_ADDRESS_VALIDITY)
+            .unwrap_or(Timestamp::MIN)
     }
 
     /// The address, if it is to be used at this time.
@@ -361,8 +361,6 @@ impl PodAddress {
         self.ip.parse().ok().filter(|_| now < self.expiry())
     }
 }
-
-// FOLDED: `spec.persistentVolumeClaimRetentionPolicy`: what becomes of volumes that no member uses any more.
 
 /// What becomes of the members' PersistentVolumeClaims, in the words of a StatefulSet.
 #[skip_serializing_none]

@@ -1,11 +1,22 @@
-//! CEL rules for edits of an Etcd that exists: what can't be changed, and what to do instead. The table in
-//! `docs/usage/clusters.md` has them all.
+//! CEL rules by which the API server rejects edits of an existing Etcd. `docs/usage/clusters.md` lists these edits.
+//!
+//! # Invariants
+//!
+//! - Each message says what to do instead.
+//! - Writing out the default of a port is no change, and neither is leaving it out. Otherwise a manifest that means the
+//!   same as before would be rejected.
+//!
+//! # Example
+//!
+//! `main` has three members, and an edit sets `etcd.clientPort` to 2400. It is rejected, even if it also sets
+//! `replicas` to 0, because the rule looks at the Etcd before the edit. It is accepted once `main` has hibernated and
+//! `status.replicas` is 0. Setting the port to its default, 2379, is accepted at any time.
 
 use kube::core::{Message, Rule};
 
 use crate::conditions::bootstrapped_with_existing_cluster::{PENDING, TYPE};
 
-/// An optional string that stays as it was created. Empty and unset are the same.
+/// Rejects any change of an optional string. Empty and unset count as the same.
 pub(super) fn immutable(field: &str, why: &str) -> Rule {
     Rule::new(format!(
         "(has(self.{field}) ? self.{field} : '') == (has(oldSelf.{field}) ? oldSelf.{field} : '')"
@@ -16,7 +27,7 @@ pub(super) fn immutable(field: &str, why: &str) -> Rule {
     )))
 }
 
-/// The port that the members' data has.
+/// Rejects a change of the peer port. It is part of the peer URLs that each member has stored in its data directory.
 pub(super) fn peer_port_is_fixed() -> Rule {
     Rule::new(same_port("etcd.serverPort", 2380))
         .field_path(".etcd.serverPort")
@@ -26,7 +37,8 @@ pub(super) fn peer_port_is_fixed() -> Rule {
         )
 }
 
-/// A port whose clients would lose the members while it changes. Without members, there are none.
+/// Rejects a change of a port unless the Etcd hibernates and its pods are gone. The clients of that port would lose the
+/// members while it changes.
 pub(super) fn port_changes_in_hibernation(field: &str, default: u16) -> Rule {
     Rule::new(format!(
         "(oldSelf.spec.replicas == 0 && (!has(oldSelf.status) || !has(oldSelf.status.replicas) \
@@ -40,7 +52,7 @@ pub(super) fn port_changes_in_hibernation(field: &str, default: u16) -> Rule {
     )
 }
 
-/// Whether a port is the same as before. Unset and its default are the same.
+/// A CEL expression for whether a port is unchanged. Unset and the default count as the same.
 fn same_port(field: &str, default: u16) -> String {
     let port = |object: &str| format!("(has({object}.{field}) ? {object}.{field} : {default})");
     format!("{} == {}", port("self"), port("oldSelf"))
@@ -52,7 +64,8 @@ pub(super) fn members_stay_external_or_not() -> Rule {
         .message("can't be set or removed later, since two clusters would use one store: create a new Etcd instead")
 }
 
-/// Whoever removes the field may expect either state, or may not know that it was there.
+/// Rejects removing `authentication: true`. The intent would be unclear: the user may expect authentication to stay on
+/// or to go off, or may not know that the field was set.
 pub(super) fn authentication_ends_explicitly() -> Rule {
     Rule::new(
         "has(self.etcd.authentication) || !has(oldSelf.etcd.authentication) || !oldSelf.etcd.authentication",
@@ -69,7 +82,8 @@ pub(super) fn bootstrap_only_at_creation() -> Rule {
     .message("can't be added to an Etcd that exists: create a new Etcd that joins the existing cluster")
 }
 
-/// A mistake can be corrected until a member has found the cluster.
+/// Rejects a change of the cluster to join while members are joining it. A mistake can still be corrected as long as no
+/// member has found that cluster, and the field can always be removed.
 pub(super) fn bootstrap_fixed_while_joining() -> Rule {
     Rule::new(format!(
         "!has(self.status) || !has(self.status.conditions) \
@@ -85,7 +99,8 @@ pub(super) fn bootstrap_fixed_while_joining() -> Rule {
     )
 }
 
-/// Whoever sets the source of a cluster that has formed expects a restore, and would get none.
+/// Rejects adding `restoreFrom`, and changing it once the cluster has formed. The user would expect a restore, but the
+/// field only applies to a new cluster.
 pub(super) fn restore_source_only_for_new_clusters() -> Rule {
     Rule::new(
         "!has(self.spec.restoreFrom) || (has(oldSelf.spec.restoreFrom) && (!has(oldSelf.status) \

@@ -1,4 +1,15 @@
-//! The members that an Etcd is meant to have now. During a change, they differ from `spec.replicas`.
+//! Decides which members an Etcd is meant to have at this moment, and why members are joining or leaving.
+//!
+//! # Invariants
+//!
+//! - The list that the etcd-controller has written to the status wins over `spec.replicas`. The spec is only the goal:
+//!   members join and leave in steps, and a spec may be deferred or refused.
+//!
+//! # Example
+//!
+//! `main` has `replicas: 3`, and `main-1` is `Leaving`. A scale-in wouldn't remove that ordinal, so the member leaves
+//! to get a new volume: [`MembershipChange::Volumes`]. With `replicas: 1` and `main-2` leaving, the change is
+//! [`MembershipChange::Scaling`].
 
 use kube::ResourceExt as _;
 use schemars::JsonSchema;
@@ -38,7 +49,8 @@ pub enum MembershipChange {
 }
 
 impl Etcd {
-    /// The change for which members join or leave now. A spec that waits, or that is refused, changes no members.
+    /// Why members are joining or leaving, or `None` if none are. A spec that is deferred or refused changes no
+    /// members, even if it has other `replicas`.
     pub fn membership_change(&self) -> Option<MembershipChange> {
         let (members, wanted) = (
             self.intended_members(),
@@ -47,6 +59,7 @@ impl Etcd {
         let is_leaving = |member: &IntendedMember| member.role == IntendedRole::Leaving;
         let last = self.status.as_ref()?.last_operation.as_ref();
         let is_processing = last.is_some_and(|last| last.state == LastOperationState::Processing);
+        // A scale-in only removes the ordinals beyond `replicas`. Any other member leaves to get a new volume.
         if members.iter().any(|member| member.role == IntendedRole::Spare)
             || members.iter().take(wanted).any(is_leaving)
         {
@@ -58,8 +71,8 @@ impl Etcd {
         }
     }
 
-    /// The members that are meant to run now, by ordinal. While the status names none, as under etcd-druid or an earlier
-    /// release, they are those of `spec.replicas`.
+    /// The members that are meant to run, by ordinal. If the status names none, as under etcd-druid or an earlier
+    /// release, they are derived from `spec.replicas`.
     pub fn intended_members(&self) -> Vec<IntendedMember> {
         let reported = self.status.as_ref().map(|status| &status.intended_members);
         if let Some(reported) = reported.filter(|members| !members.is_empty()) {
