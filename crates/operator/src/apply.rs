@@ -1,8 +1,19 @@
-//! Server-side apply that sends nothing when nothing changed.
+//! Server-side apply that decides from the cache whether a request is needed.
 //!
-//! An object counts as unchanged when the live object contains everything that is wanted, and when the wanted
-//! state is the one that was applied last. The second is known by a hash in an annotation: a field that is no
-//! longer wanted changes the hash.
+//! # Invariants
+//!
+//! [`Applier::apply`] skips the request only if all of these are true:
+//!
+//! - The cached object contains every wanted field. Otherwise edits by others wouldn't be reverted.
+//! - The wanted state is the one that was applied last, as a hash in an annotation shows. Otherwise a field that is no
+//!   longer wanted would stay, because the object still contains all the others.
+//! - The cache isn't known to lag behind this applier's last write. Otherwise a stale read could hide a difference.
+//!
+//! # Example
+//!
+//! A ConfigMap has content A at resource version 7. An edit of the Etcd has B applied, which makes version 8, and is
+//! reverted at once. The cache still has version 7, which matches the wanted A in its fields and its hash. The applier
+//! knows that it has written version 8, so it applies A anyway.
 
 mod recent_writes;
 
@@ -123,8 +134,8 @@ impl Applier {
     /// Creates the object. If there is one of that name already, nothing is changed, and the result is false.
     ///
     /// This is a server-side apply with a resource version that no object has. The API server ignores the version when
-    /// it creates an object, and otherwise refuses the patch. Unlike an object that was created by a POST, this one has
-    /// the same field manager as after later applies, so that these can remove fields.
+    /// it creates an object, and otherwise refuses the patch. With a POST, the fields would belong to another field
+    /// manager than later applies have, and those couldn't remove them.
     pub async fn create<K: Applicable>(&self, wanted: &K) -> Result<bool, ApplyError> {
         let mut patch = applied_state(wanted)?;
         patch["metadata"]["resourceVersion"] = Value::from(VERSION_OF_NONE);
@@ -136,10 +147,10 @@ impl Applier {
     }
 
     /// Creates or updates the object unless `live`, the cached object, already contains what is wanted.
-    /// Fields of other managers stay; fields that they took over from this one are taken back.
+    /// Fields of other managers stay, unless they are wanted here: the apply is forced.
     pub async fn apply<K: Applicable>(&self, wanted: &K, live: Option<&K>) -> Result<Change, ApplyError> {
         let patch = applied_state(wanted)?;
-        // After an edit that is taken back, a cache that lacks the last write has what is wanted, and the object hasn't.
+        // A stale cache may match what is wanted although the stored object doesn't, as after a reverted edit.
         if let Some(live) = live
             && !self.has_replaced(live)
             && contains(&encode(live)?, &patch)
@@ -152,7 +163,8 @@ impl Applier {
             .resource_version();
         Ok(match live {
             None => Change::Created,
-            // A mutating webhook makes the live object differ for good, such as Gardener's for high availability.
+            // A mutating webhook, such as Gardener's for high availability, can make the stored object differ
+            // permanently from the wanted one. Only a new resource version shows that the apply has changed anything.
             Some(live) if version.is_some() && live.resource_version() == version => Change::None,
             Some(_) => Change::Updated,
         })
@@ -241,7 +253,7 @@ fn encode<K: Applicable>(object: &K) -> Result<Value, ApplyError> {
     })
 }
 
-/// What is sent to apply an object: with the type, which the patch must contain, and the hash.
+/// The patch that applies an object: the object with its `apiVersion` and `kind`, and the annotation with its hash.
 fn applied_state<K: Applicable>(wanted: &K) -> Result<Value, ApplyError> {
     let mut state = encode(wanted)?;
     add_type_and_hash(&mut state, K::api_version(&()).as_ref(), K::kind(&()).as_ref());
@@ -307,7 +319,7 @@ fn contains_quantities(live: &Value, wanted: &Value) -> bool {
     })
 }
 
-/// The API server drops empty maps and lists.
+/// Whether a value means the same as a missing field. The API server drops empty maps and lists.
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -317,6 +329,8 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
+/// Whether any of the `owned` fields of the status differs. Several controllers write `conditions`, so only the types
+/// in `wanted` are compared there.
 fn status_differs(live: &Value, wanted: &Value, owned: &[&str]) -> bool {
     owned.iter().any(|field| {
         let (live, wanted) = (live.get(field), wanted.get(field));

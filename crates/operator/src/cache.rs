@@ -1,6 +1,20 @@
-//! Caches that watches fill: one watch for each kind. Controllers read its objects from the cache, and its
-//! changes trigger reconciles. An object that can't be decoded is cached as such, so that it doesn't break
-//! the watch.
+//! Caches that watches fill, and the decision which changes trigger a reconcile.
+//!
+//! # Invariants
+//!
+//! - An object that exists must not look absent. Readiness waits for the first complete listing, a broken watch keeps
+//!   its objects, and an object that can't be decoded or is too large is cached as an error.
+//! - The cache is written before a change is passed on, so the reconcile sees the change that has triggered it.
+//! - A filter never hides a deletion or a change of class, and a change during an interruption of the watch isn't lost.
+//!
+//! Reads can be stale, and after an interruption they can mix objects from before and after it. See
+//! docs/design/0024-fewer-requests.md.
+//!
+//! # Example
+//!
+//! A controller watches the data of ConfigMaps with [`watch_changes`]. While the API server is away, `a` gets other
+//! data, `b` gets an annotation, and `c` is deleted. The watch then lists all ConfigMaps again, and updates the cache.
+//! When that listing is complete, the stream has `a` and `c`, but not `b`.
 
 mod budget;
 mod compression;
@@ -24,12 +38,12 @@ use kube::{
 use service::health::Readiness;
 use tracing::warn;
 
-use self::listing::{Listing, News};
+use self::listing::{Listing, Triggers};
 pub use self::storage::{Cache, Cacheable, Storage, Writer};
 use crate::reconcile::Guarded;
 
-/// Objects in one page of the first listing, which is decoded as a whole. That takes 100 KB for a pod, and the
-/// allocator keeps most of it, because cached objects lie in between.
+/// Objects in one page of a listing. A page is decoded as a whole, which takes 100 KB for each pod. The allocator can't
+/// return most of that memory, because cached objects lie in between, so pages are small.
 const PAGE_SIZE: u32 = 20;
 
 /// Objects that carry these labels, in the form `a=1,b=2`.
@@ -42,7 +56,7 @@ pub fn managed() -> watcher::Config {
     selected(&format!("{MANAGED_BY}={MANAGED_BY_VALUE}"))
 }
 
-/// The objects among them that are for one purpose, a value of [`labels::component`].
+/// Objects that Druid manages for one `component`, a value of [`labels::component`].
 pub fn managed_component(component: &str) -> watcher::Config {
     selected(&format!(
         "{MANAGED_BY}={MANAGED_BY_VALUE},{COMPONENT}={component}"
@@ -96,8 +110,8 @@ pub fn watch_changes<K: Cacheable, S: Storage<K>, M: PartialEq>(
     )
 }
 
-/// As [`watch_changes`], for children of the objects that a controller reconciles. The stream lacks new ones, because
-/// only this controller creates them.
+/// As [`watch_changes`], for children of the objects that a controller reconciles. The stream leaves out new children,
+/// because this controller has created them itself.
 pub fn watch_children<K: Cacheable, M: PartialEq>(
     apis: Vec<Api<Guarded<K>>>,
     readiness: &Readiness,
@@ -112,7 +126,7 @@ pub fn watch_children<K: Cacheable, M: PartialEq>(
     )
 }
 
-/// The Etcds that get another class, or are deleted.
+/// A stream of the Etcds that get another class, or are deleted.
 pub fn watch_classes(
     apis: Vec<Api<Guarded<PartialObjectMeta<Etcd>>>>,
 ) -> impl Objects<PartialObjectMeta<Etcd>> {
@@ -124,17 +138,17 @@ pub fn watch_classes(
     changes
 }
 
-/// The stream contains deleted objects, those with a new class, and those for which `is_news` returns true. It gets
-/// the cached object too.
+/// The general form of [`watch`]. The stream contains deleted objects, objects with a new class, and objects for which
+/// `should_trigger` returns true. That function gets the cached version, if there is one, and the new version.
 ///
-/// Readiness follows the event that ends the first listing and not `Store::wait_until_ready`, because that wakes only
-/// one of its waiters, and the controller waits for it too.
+/// Readiness follows the event that ends the first listing. `Store::wait_until_ready` wouldn't do, because it wakes
+/// only one of its waiters, and kube's controller waits for it too.
 pub fn watch_news<K: Cacheable, S: Storage<K>, F>(
     apis: Vec<Api<Guarded<K>>>,
     config: watcher::Config,
     readiness: &Readiness,
     trim: fn(&mut K),
-    is_news: F,
+    should_trigger: F,
 ) -> (S, impl Objects<K> + use<K, S, F>)
 where
     F: Fn(Option<&Guarded<K>>, &Guarded<K>) -> bool + Send + 'static,
@@ -143,7 +157,8 @@ where
     let (cache, mut write) = S::with_writer();
     let is_by_namespace = apis.iter().any(|api| api.namespace().is_some());
     if is_by_namespace {
-        // No listing will replace the whole storage, and a controller doesn't start before one has.
+        // kube's controller doesn't start before the store has seen `InitDone`, and the listing of a single namespace
+        // never writes that event.
         write(&watcher::Event::InitDone);
     }
     let mut listings: Vec<_> = apis
@@ -161,12 +176,13 @@ where
             .map(move |event| (index, event))
             .boxed()
     });
-    let news = stream::select_all(watches).flat_map(move |(index, event)| {
+    let triggers = stream::select_all(watches).flat_map(move |(index, event)| {
         let event = match event {
             Ok(event) => event,
             Err(error) => {
                 warn!(kind, %error, "watch failed, retrying");
-                // After an error, a controller pauses all of its watches. A namespace whose Roles are gone would stop it.
+                // kube's controller backs off from all its watches after an error. So a denial in one namespace isn't
+                // passed on: a namespace whose Roles are gone would stall all others.
                 let is_local = is_by_namespace && is_forbidden(&error);
                 return stream::iter((!is_local).then_some(Err(error))).left_stream();
             }
@@ -175,8 +191,8 @@ where
             warn_if_undecodable(&kind, object);
         }
         let (listing, is_listed) = (&mut listings[index], matches!(event, watcher::Event::InitDone));
-        let News { listed, objects } = listing.apply(event, &cache, &mut write, |old, new| {
-            is_news(old, new) || old.is_some_and(|old| labels::class_of(old) != labels::class_of(new))
+        let Triggers { listed, objects } = listing.apply(event, &cache, &mut write, |old, new| {
+            should_trigger(old, new) || old.is_some_and(|old| labels::class_of(old) != labels::class_of(new))
         });
         if is_listed {
             readiness.done(&listing.condition());
@@ -187,7 +203,7 @@ where
             .map(Ok)
             .right_stream()
     });
-    (reader, news)
+    (reader, triggers)
 }
 
 /// For [`watch_trimmed`]: removes the copy of the manifest that `kubectl apply` keeps in an annotation.
@@ -198,7 +214,8 @@ pub fn trim_last_applied<K: Resource>(object: &mut K) {
     });
 }
 
-/// The class stays whatever `trim` removes: it decides whether the object is reconciled at all.
+/// Removes the managed fields, and applies `trim`. The class stays whatever `trim` removes, because it decides whether
+/// the object is reconciled at all.
 fn trim_guarded<K: Resource + 'static>(object: &mut Guarded<K>, trim: fn(&mut K)) {
     object.meta_mut().managed_fields = None;
     if let Ok(object) = &mut object.0 {
@@ -243,7 +260,7 @@ pub fn members_of(members: &Cache<EtcdMember>, namespace: &str, etcd: &str) -> V
     members
 }
 
-/// The Leases in which the members of an Etcd report, or are to.
+/// The Leases in which the members of an Etcd report, or are meant to report.
 pub fn record_leases_of(leases: &Cache<Lease>, namespace: &str, etcd: &str) -> Vec<Arc<Guarded<Lease>>> {
     let mut leases = leases.owned_by(namespace, etcd);
     leases.retain(|lease| {
@@ -265,7 +282,7 @@ pub fn records_of(
     member_record::merge(members_of(members, namespace, etcd), leases)
 }
 
-/// An object in a cache that could be decoded, without a copy of it.
+/// A shared reference to a cached object that is known to be decoded.
 #[derive(Debug, Clone)]
 pub struct Shared<K>(Arc<Guarded<K>>);
 
@@ -334,7 +351,7 @@ mod tests {
         Response::new(Body::from(list.to_string().into_bytes()))
     }
 
-    /// It may have been stored by something else, or by a version with another schema.
+    /// Such an object may have been stored by another program, or by a version with another schema.
     #[tokio::test]
     async fn an_object_that_cannot_be_decoded_does_not_break_the_watch() {
         let (service, mut server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();

@@ -1,5 +1,13 @@
-//! The fence around writes: a layer of the Kubernetes client that lets a mutating request pass only while
-//! this replica holds the leader lease, by the local monotonic clock at the moment of the request.
+//! Fencing for controllers: a layer of the Kubernetes client that sends a write only while this replica leads.
+//!
+//! # Invariants
+//!
+//! - Each request other than a GET is checked when it is sent, against the monotonic clock. So the fence closes by
+//!   itself, even if the task that renews the Lease doesn't get to run.
+//! - The client must not retry behind the fence, because a retry wouldn't be checked.
+//!
+//! The API server doesn't know the fence, so a write that has passed it can still arrive late. The margin for that is
+//! the difference between the lease duration and the renew deadline. [`crate::leader`] has an example.
 
 use std::{
     future::Future,
@@ -42,7 +50,8 @@ impl Fence {
         }
     }
 
-    /// Lets writes pass for `validity` from `since` on, the instant before the renewal was sent.
+    /// Lets writes pass until `validity` after `since`. `since` must be an instant before the renewal was sent, because
+    /// other replicas may start counting before its answer arrives.
     pub fn extend(&self, since: Instant, validity: Duration) {
         self.until.send_replace(Some(since + validity));
     }
@@ -113,7 +122,7 @@ mod tests {
         service.oneshot(request).await.map_err(|e| e.to_string())
     }
 
-    /// A leader that was paused (SIGSTOP, a migration of its machine) must not write when it continues.
+    /// A leader that was paused (SIGSTOP, a live migration of its VM) must not write when it continues.
     #[tokio::test(start_paused = true)]
     async fn allows_writes_only_while_the_lease_is_valid() {
         let fence = Fence::shut();

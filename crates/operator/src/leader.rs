@@ -1,10 +1,22 @@
-//! Election of one active replica by a Lease.
+//! Decides which replica of a controller is active, by leader election with a Lease.
 //!
-//! Whether another holder's lease has run out is judged by the local monotonic clock since the record was
-//! last seen to change, never by comparing wall clocks. Every write carries the resource version that it is
-//! based on, so of two replicas that try at once one loses. The holder's right to write ends
-//! [`LeaderElection::renew_deadline`] after its last renewal was *sent*, which is before anyone else may take
-//! over.
+//! # Invariants
+//!
+//! - At most one replica may send writes. The leader's [`Fence`] closes [`LeaderElection::renew_deadline`] after its
+//!   last successful renewal was *sent*. Another replica waits for the longer [`LeaderElection::lease_duration`],
+//!   counted from when it *saw* that renewal.
+//! - Each replica measures both times on its own monotonic clock. Wall clocks are never compared, so their skew doesn't
+//!   matter.
+//! - Each update of the Lease has the resource version that it is based on, as an optimistic lock. Of two replicas that
+//!   race for the Lease, one gets a conflict.
+//! - A replica that has lost the Lease doesn't try to get it back. Its process ends, and with it what it remembers.
+//!
+//! # Example
+//!
+//! The defaults are a deadline of 10 seconds and a lease of 15. Replica `a` sends a renewal at second 0, and is then
+//! frozen with its node. Replica `b` sees that renewal at second 1, sees no other, and acquires the Lease from second
+//! 16 on. When `a` continues at second 30, in the middle of a reconcile, its fence has been closed since second 10. So
+//! its next write isn't sent, and its process ends.
 
 use std::time::Duration;
 
@@ -47,7 +59,7 @@ pub struct Elector {
     fence: Fence,
     leading: watch::Sender<bool>,
     observed: Option<ObservedLease>,
-    /// The Lease as this replica wrote it. It is renewed without reading it again.
+    /// The Lease as this replica last wrote it, so that a renewal needs no read.
     held: Option<Lease>,
 }
 
@@ -86,7 +98,7 @@ impl Elector {
         }
     }
 
-    /// Turns true when this replica leads, and never back: losing the lease ends [`Elector::run`].
+    /// A flag that turns true when this replica leads, and never back: losing the lease ends [`Elector::run`].
     pub fn leading(&self) -> watch::Receiver<bool> {
         self.leading.subscribe()
     }
@@ -94,21 +106,26 @@ impl Elector {
     /// Acquires the lease and keeps it until `shutdown`, then releases it.
     pub async fn run(mut self, shutdown: CancellationToken) -> Result<(), LostLease> {
         let mut last_renewal: Option<Instant> = None;
-        // One dead connection must not cost the leadership: the next attempt uses another one.
-        let short = self.renew_deadline / 4;
-        let mut limit = short;
+        // An attempt gets only a part of the deadline, so that one dead connection doesn't cost the leadership. The
+        // next attempt uses another connection.
+        let short_timeout = self.renew_deadline / 4;
+        let mut attempt_timeout = short_timeout;
         loop {
             let sent = Instant::now();
             let mut pause = self.retry_period;
-            let result = timeout(limit, self.attempt()).await;
+            let result = timeout(attempt_timeout, self.attempt()).await;
             let took = sent.elapsed();
-            // It may also be the API server that is slow. Acquiring the lease takes two requests, or three after a renewal that
-            // was cut off.
-            limit = if took < short { short } else { self.renew_deadline };
+            // If the attempt was slow, the cause may also be the API server, so the next one gets the whole deadline.
+            // Acquiring the lease takes two requests, or three after a renewal that has timed out.
+            attempt_timeout = if took < short_timeout {
+                short_timeout
+            } else {
+                self.renew_deadline
+            };
             match result {
                 Ok(Ok(Attempt::Held)) => {
                     self.fence.extend(sent, self.renew_deadline);
-                    // What is left of the deadline is for repeating a renewal that fails.
+                    // The next renewal is due after half of the deadline. The other half is left for retries.
                     pause = pause.max((self.renew_deadline / 2).saturating_sub(took));
                     if last_renewal.replace(sent).is_none() {
                         info!(lease = self.name, identity = self.identity, "leading");
@@ -156,8 +173,10 @@ impl Elector {
         }
     }
 
+    /// Renews the Lease if this replica holds it, and acquires it if it is missing, released or expired.
     async fn attempt(&mut self) -> kube::Result<Attempt> {
-        // It stays if there is no answer in time, so that the next attempt needs one request too.
+        // The Lease is cloned rather than taken. If this attempt times out, the next one can still renew without a
+        // read.
         if let Some(held) = self.held.clone() {
             let result = self.renew(held).await;
             if matches!(result, Ok(Attempt::Held)) {
@@ -172,9 +191,9 @@ impl Elector {
                     name: Some(self.name.clone()),
                     ..ObjectMeta::default()
                 },
-                spec: Some(self.record(None)),
+                spec: Some(self.spec_as_holder(None)),
             };
-            return self.write(self.api.create(&PostParams::default(), &lease).await);
+            return self.record_write(self.api.create(&PostParams::default(), &lease).await);
         };
         let spec = lease.spec.clone().unwrap_or_default();
         let holder = spec.holder_identity.clone().unwrap_or_default();
@@ -185,19 +204,20 @@ impl Elector {
     }
 
     async fn renew(&mut self, lease: Lease) -> kube::Result<Attempt> {
-        let spec = self.record(lease.spec.as_ref());
+        let spec = self.spec_as_holder(lease.spec.as_ref());
         let renewed = Lease {
             spec: Some(spec),
             ..lease
         };
-        self.write(
+        self.record_write(
             self.api
                 .replace(&self.name, &PostParams::default(), &renewed)
                 .await,
         )
     }
 
-    fn write(&mut self, result: kube::Result<Lease>) -> kube::Result<Attempt> {
+    /// Turns the API server's answer to a write of the Lease into the result of the attempt.
+    fn record_write(&mut self, result: kube::Result<Lease>) -> kube::Result<Attempt> {
         match result {
             Ok(lease) => {
                 self.observed = None;
@@ -209,7 +229,8 @@ impl Elector {
         }
     }
 
-    /// Whether another holder hasn't renewed for the lease duration that it stated.
+    /// Whether the other holder has left the Lease unchanged for the duration that it states there. The time counts
+    /// from when this replica first saw that state.
     fn expired(&mut self, holder: &str, spec: &LeaseSpec) -> bool {
         let renew_time = spec.renew_time.as_ref().map(|t| t.0);
         match &self.observed {
@@ -228,7 +249,8 @@ impl Elector {
         }
     }
 
-    fn record(&self, old: Option<&LeaseSpec>) -> LeaseSpec {
+    /// The spec that names this replica as the holder, and replaces `old`.
+    fn spec_as_holder(&self, old: Option<&LeaseSpec>) -> LeaseSpec {
         let now = MicroTime(Timestamp::now());
         let kept = old.filter(|old| old.holder_identity.as_deref() == Some(&self.identity));
         LeaseSpec {
@@ -247,7 +269,7 @@ impl Elector {
         }
     }
 
-    /// Lets another replica take over at once.
+    /// Lets another replica take over at once. The fence closes first, so that no write follows the release.
     async fn release(&self) {
         self.fence.close();
         let released = async {

@@ -1,5 +1,18 @@
-//! Runs a controller's reconciles. An object that can't be decoded, fails or panics is retried with a backoff
-//! of its own, and the controller continues with the others.
+//! Runs a controller's reconciles: decides which objects reach its [`Reconciler`], when, and when they are retried.
+//!
+//! # Invariants
+//!
+//! - No object is reconciled before the caches have listed its namespace. Otherwise objects that exist would look
+//!   absent, and the reconciler would act on that.
+//! - Only objects in the installation's scope and class are reconciled, so that two installations don't fight.
+//! - One object can't stop the controller. A reconcile that fails, panics or hangs affects only its own object, and a
+//!   backoff is kept for each. An object that can't be decoded is reported, and waits for its next change.
+//! - One namespace can't take all workers, unless the reconciler has a [`Reconciler::SETTLE_TIME`].
+//!
+//! # Example
+//!
+//! Namespace `a` has 50 Etcds whose stewards hang. Ten of them get workers, and the other 40 wait in a queue without
+//! one. Six of the 16 workers stay free, so an Etcd in namespace `b` is reconciled at once.
 
 mod known;
 mod undecodable;
@@ -36,11 +49,13 @@ use crate::{RequestError, request_error, runtime::Context, scope::listed};
 
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_mins(5);
-/// Calls have limits of their own, so a reconcile that takes longer hangs. It may be ended at any point, as by a crash.
+/// The timeout of a reconcile. Each call has a timeout of its own, so a reconcile that takes longer hangs. Cancelling
+/// it is safe, because a reconcile has to survive a crash at any point anyway.
 const MAX_DURATION: Duration = Duration::from_mins(10);
-/// What is kept in memory for a deleted object, such as its series, may stay for so long.
+/// How often the state of deleted objects, such as their metrics, is dropped from memory.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
-/// The workers that one namespace can have. Its reconciles may all wait for stewards that hang.
+/// How many workers one namespace can have. All its reconciles may be waiting for stewards that hang, and must leave
+/// workers for other namespaces.
 const WORKERS_PER_NAMESPACE: u16 = 10;
 
 tokio::task_local! {
@@ -58,10 +73,12 @@ pub trait Reconciler: Send + Sync + 'static {
     type Object: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static;
     type Error: Reason;
 
-    /// An object is reconciled when nothing that concerns it has changed for so long. Changes that come together, as when
-    /// pods start, are then reported by one write. Must be shorter than the time between regular changes.
+    /// The debounce period: an object is reconciled once nothing has triggered it for this long. Changes that come
+    /// together, as when pods start, are then reported by one write. It must be shorter than the time between regular
+    /// changes, or the reconcile would never run.
     ///
-    /// With it, one namespace can take all workers, so the reconciles must wait for nothing but the API server.
+    /// If it isn't zero, one namespace can take all workers, so the reconciles must wait for nothing but the API
+    /// server.
     const SETTLE_TIME: Duration = Duration::ZERO;
 
     /// Brings the cluster in line with the object. Is repeated after errors and when something has changed.
@@ -76,14 +93,14 @@ pub trait Reconciler: Send + Sync + 'static {
     /// its namespace, name and UID are known.
     fn forget(&self, _object: &impl Resource) {}
 
-    /// The types of the conditions that become unknown when an object with these conditions can't be decoded.
-    /// [`Reconciler::reconcile`] has to write them again. None if another controller reports it.
+    /// The types of the conditions that become Unknown when an object with these conditions can't be decoded.
+    /// [`Reconciler::reconcile`] has to write them again. Empty if another controller reports such objects.
     fn unknown_if_undecodable(_conditions: &[Condition]) -> &'static [&'static str] {
         &[]
     }
 }
 
-/// An object as it is watched: one that can't be decoded arrives as such and doesn't break the watch.
+/// An object from a watch, or the error if it can't be decoded. One such object then doesn't break the whole watch.
 pub type Guarded<K> = DeserializeGuard<K>;
 
 #[derive(Debug, thiserror::Error)]
@@ -138,7 +155,8 @@ pub async fn run<R: Reconciler>(
     context: &Context,
 ) {
     context.metrics.create_series(name);
-    // The time to settle would delay each turn in the queue of a namespace.
+    // A reconciler with a debounce period gets no limit for a namespace, because the period would delay each turn in
+    // the namespace's queue.
     let share = if R::SETTLE_TIME.is_zero() {
         WORKERS_PER_NAMESPACE
     } else {
@@ -158,12 +176,13 @@ pub async fn run<R: Reconciler>(
         .concurrency(context.concurrency)
         .debounce(R::SETTLE_TIME);
     let objects = controller.store();
-    let moved = context.scope.changes().flat_map(move |namespaces| {
-        let moved = objects.state_filter(|object| namespaces.contains(&object.namespace_any()));
-        stream::iter(moved).map(|object| ObjectRef::from_obj(&*object))
+    // Objects are reconciled when their namespace enters or leaves the scope.
+    let scope_changes = context.scope.changes().flat_map(move |namespaces| {
+        let affected = objects.state_filter(|object| namespaces.contains(&object.namespace_any()));
+        stream::iter(affected).map(|object| ObjectRef::from_obj(&*object))
     });
     let reconciles = controller
-        .reconcile_on(moved)
+        .reconcile_on(scope_changes)
         .reconcile_on(turns.map(|(namespace, name)| ObjectRef::new(&name).within(&namespace)))
         .with_config(config)
         .graceful_shutdown_on(context.shutdown.clone().cancelled_owned())
@@ -174,6 +193,7 @@ pub async fn run<R: Reconciler>(
         )
         .for_each(|result| {
             match result {
+                // An object that was deleted while it was queued gets no reconcile, and has to pass its turn on.
                 Err(controller::Error::ObjectNotFound(gone)) => {
                     let namespace = gone.namespace.as_deref().unwrap_or_default();
                     driver.workers.release(namespace, &gone.name);
@@ -203,6 +223,7 @@ impl<R: Reconciler> Driver<R> {
 
     async fn reconcile(&self, guard: Arc<Guarded<R::Object>>) -> Result<Action, DriverError<R::Error>> {
         let (namespace, name) = (guard.namespace_any(), guard.name_any());
+        // Without a free worker, the object is queued, and is triggered again at its turn.
         let Some(_worker) = self.workers.take(&namespace, &name) else {
             return Ok(Action::await_change());
         };
@@ -235,7 +256,8 @@ impl<R: Reconciler> Driver<R> {
         }
         .instrument(span);
         let result = RUN_ID.scope(run, result).await;
-        // The object may have been deleted and swept meanwhile.
+        // The object may have been deleted and swept during the reconcile. Adding it again has the next sweep drop what
+        // the reconcile has kept since.
         self.known.add(&self.reconciler, &guard);
         let outcome = result.as_ref().map_or_else(DriverError::reason, |_| "ok");
         self.context

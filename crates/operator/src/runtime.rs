@@ -41,7 +41,7 @@ const MAX_CONCURRENT_RECONCILES: u16 = 16;
 /// The API server itself ends calls after a minute. Without a limit, a call that was sent to a server that has vanished
 /// would never end.
 const CALL_TIMEOUT: Duration = Duration::from_mins(1);
-/// The API server ends watches earlier.
+/// The read timeout of watches. A working API server ends a watch before this time.
 const WATCH_TIMEOUT: Duration = Duration::from_mins(6);
 
 /// Contains the namespace of the pod.
@@ -219,7 +219,7 @@ where
 }
 
 struct Clients {
-    /// For the election.
+    /// For the election, which has to write the Lease before this replica leads.
     unfenced: Client,
     /// For the controller, whose writes the fence stops.
     fenced: Client,
@@ -238,7 +238,8 @@ impl Clients {
         fence: &Fence,
         pruned: impl FnOnce(Client) -> RefusePruned,
     ) -> kube::Result<Self> {
-        // Repeated behind the fence, a write could be sent when another replica leads. Reconciles are repeated instead.
+        // kube would retry behind the fence, and so could send a write when another replica leads. The whole reconcile
+        // is retried instead.
         config.default_retry = false;
         config.read_timeout = Some(WATCH_TIMEOUT);
         let watching = ClientBuilder::try_from(config.clone())?;

@@ -1,6 +1,7 @@
 //! Read-your-writes for caches: which objects were written so recently that a cache may have an earlier version.
 //!
-//! The resource versions of one kind are increasing numbers, as Kubernetes promises since 1.35 and as its storage has always made them.
+//! This relies on the resource versions of one kind being increasing numbers. Kubernetes promises that since 1.35, and
+//! its storage has always behaved so.
 
 use std::{
     collections::HashMap,
@@ -12,7 +13,8 @@ use api::Namespaced as _;
 use kube::{Resource, ResourceExt as _};
 use tokio::time::Instant;
 
-/// After this time a cache counts as current. An API server that was restored from a backup begins at lower versions.
+/// This long after a write, the cache counts as current whatever version it has. An API server that was restored from a
+/// backup begins at lower versions, so the cache might never catch up.
 const MAX_LAG: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Default)]
@@ -32,7 +34,7 @@ struct Write {
 }
 
 impl RecentWrites {
-    /// `stored` is the API server's answer to a write.
+    /// Remembers the version in `stored`, which is the API server's answer to a write.
     pub(super) fn record<K: Resource<DynamicType = ()>>(&self, stored: &K) {
         let Some(resource_version) = version(stored) else {
             return;
@@ -46,6 +48,7 @@ impl RecentWrites {
         writes.last.insert(key(stored), Write { resource_version, at });
     }
 
+    /// Whether a recent write has made a later version of the object than `cached`.
     pub(super) fn is_newer_than<K: Resource<DynamicType = ()>>(&self, cached: &K) -> bool {
         let writes = self.lock();
         let recent = writes

@@ -13,7 +13,7 @@ use crate::reconcile::Guarded;
 
 /// Objects up to this size are always cached, so that large ones can't displace those of ordinary Etcds.
 const SMALL_BYTES: usize = 64 << 10;
-/// For the larger objects of one kind in one namespace.
+/// The total size that is allowed for the larger objects of one kind in one namespace.
 const BUDGET_BYTES: usize = 8 << 20;
 
 /// The sizes of the large objects in a cache, by `namespace/name`.
@@ -43,7 +43,8 @@ impl Budget {
     }
 }
 
-/// What is cached of an object beyond the budget. It counts as one that can't be decoded, and so not as absent.
+/// What is cached in place of an object that exceeds the budget. It looks like an object that can't be decoded, so that
+/// no controller takes it for absent.
 pub(super) fn placeholder<K: Resource>(object: &Guarded<K>) -> Guarded<K> {
     let labels = [CLASS, COMPONENT, MANAGED_BY, OWNED_BY, PART_OF]
         .into_iter()

@@ -20,7 +20,8 @@ impl Compressor {
         let dictionary = self
             .dictionary
             .get_or_insert_with(|| json[..json.len().min(MAX_DICTIONARY_BYTES)].into());
-        // The result was cut from a far larger buffer. A copy frees all of that, and leaves no hole in the heap.
+        // LZ4 returns a vector with a far larger capacity. Copying it frees the whole buffer, whereas shrinking it
+        // would leave a hole in the heap.
         Compressed(compress_prepend_size_with_dict(json, dictionary)[..].into())
     }
 

@@ -12,20 +12,24 @@ use super::storage::{Cacheable, Storage, Writer};
 use crate::{reconcile::Guarded, scope::first_listing};
 
 /// The objects that trigger reconciles after an event.
-pub(super) struct News<K: Cacheable> {
-    /// Only their names: a listing may have all objects of the cache.
+pub(super) struct Triggers<K: Cacheable> {
+    /// The new or changed objects of a listing that has just ended. They are references, because a listing may have all
+    /// objects of the cache.
     pub(super) listed: Vec<ObjectRef<Guarded<K>>>,
+    /// Objects that were changed by a single event, or deleted.
     pub(super) objects: Vec<Arc<Guarded<K>>>,
 }
 
-/// The state of a watch's listing. Reconciles read the cache, so its news are passed on when it is complete.
+/// The state of a watch's listing. Its triggers are deferred until it is complete, because reconciles read the cache.
 pub(super) struct Listing<K: Cacheable> {
     /// `None` for all namespaces.
     namespace: Option<String>,
-    news: Vec<ObjectRef<Guarded<K>>>,
-    /// Cached objects that the listing hasn't had so far.
+    /// The listed objects that will trigger reconciles when the listing ends.
+    pending: Vec<ObjectRef<Guarded<K>>>,
+    /// Cached objects that the listing hasn't returned so far. Any that remain at its end were deleted.
     missing: HashSet<ObjectRef<Guarded<K>>>,
-    /// The watch was interrupted: an object that appears now may have changed since it was created.
+    /// A listing has ended before, so this one follows an interruption of the watch. An object that isn't cached may
+    /// then have changed since it was created, and triggers a reconcile whatever the filter says.
     is_repeated: bool,
 }
 
@@ -33,7 +37,7 @@ impl<K: Cacheable> Listing<K> {
     pub(super) fn new(namespace: Option<&str>) -> Self {
         Self {
             namespace: namespace.map(str::to_owned),
-            news: Vec::new(),
+            pending: Vec::new(),
             missing: HashSet::new(),
             is_repeated: false,
         }
@@ -44,20 +48,21 @@ impl<K: Cacheable> Listing<K> {
         first_listing(&K::kind(&()), self.namespace.as_deref())
     }
 
-    /// Writes an event. `is_news` gets the cached object and the new one.
+    /// Writes an event to the storage, and returns what it triggers. `should_trigger` gets the cached version of an
+    /// object and the new one.
     pub(super) fn apply(
         &mut self,
         event: Event<Guarded<K>>,
         cache: &impl Storage<K>,
         write: &mut Writer<K>,
-        is_news: impl Fn(Option<&Guarded<K>>, &Guarded<K>) -> bool,
-    ) -> News<K> {
+        should_trigger: impl Fn(Option<&Guarded<K>>, &Guarded<K>) -> bool,
+    ) -> Triggers<K> {
         let (mut listed, mut objects, mut old) = (Vec::new(), Vec::new(), None);
         match &event {
             Event::Apply(object) | Event::InitApply(object) => {
                 old = cache.lookup(&ObjectRef::from_obj(object));
             }
-            // Objects that were deleted while nobody watched have to be read before the listing replaces them.
+            // Objects that were deleted during the interruption have to be read before the listing removes them.
             Event::InitDone => {
                 objects.extend(
                     mem::take(&mut self.missing)
@@ -79,29 +84,30 @@ impl<K: Cacheable> Listing<K> {
             _ => write(&event),
         }
         match event {
-            // The news of a listing that broke off stay: the cache may have their objects already.
+            // The pending triggers of a listing that broke off are kept. The cache may have their objects already, so
+            // the next listing would find no change.
             Event::Init => {
                 let cached = cache.references().into_iter();
                 let own =
                     cached.filter(|object| self.namespace.is_none() || object.namespace == self.namespace);
                 self.missing = own.collect();
-                self.news.retain(|object| self.missing.contains(object));
+                self.pending.retain(|object| self.missing.contains(object));
             }
             Event::InitApply(object) => {
                 let reference = ObjectRef::from_obj(&object);
                 self.missing.remove(&reference);
-                if is_news(old.as_deref(), &object) || (old.is_none() && self.is_repeated) {
-                    self.news.push(reference);
+                if should_trigger(old.as_deref(), &object) || (old.is_none() && self.is_repeated) {
+                    self.pending.push(reference);
                 }
             }
             Event::InitDone => {
                 self.is_repeated = true;
-                listed = mem::take(&mut self.news);
+                listed = mem::take(&mut self.pending);
             }
-            Event::Apply(object) if !is_news(old.as_deref(), &object) => {}
+            Event::Apply(object) if !should_trigger(old.as_deref(), &object) => {}
             Event::Apply(object) | Event::Delete(object) => objects.push(Arc::new(object)),
         }
-        News { listed, objects }
+        Triggers { listed, objects }
     }
 }
 
@@ -126,8 +132,8 @@ mod tests {
                 Event::InitApply(serde_json::from_value(object).unwrap()),
                 Event::InitDone,
             ];
-            let [.., news] = events.map(|event| listing.apply(event, &cache, &mut write, |_, _| true));
-            (news.listed.len(), news.objects.len())
+            let [.., triggers] = events.map(|event| listing.apply(event, &cache, &mut write, |_, _| true));
+            (triggers.listed.len(), triggers.objects.len())
         };
         assert_eq!(
             [list("a", "old"), list("b", "kept"), list("a", "new")],

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::reconcile::Guarded;
 
-/// How many objects of a kind stay decoded: those of the reconciles that run at one time.
+/// How many objects of a kind stay decoded. This is enough for the reconciles that run at one time.
 const MAX_DECODED: usize = 64;
 
 /// A kind of objects that can be cached.
@@ -173,7 +173,8 @@ impl<K: Cacheable> Contents<K> {
         let object = match self.objects.get(key)? {
             Entry::Json(compressed) => {
                 let json = self.compressor.decompress(compressed);
-                // The guard's own decoding is slower. It keeps an object that doesn't read back from counting as absent.
+                // Decoding through `DeserializeGuard` is slower, so it is only the fallback. It yields an error object
+                // for JSON that doesn't read back, which would otherwise count as absent.
                 let direct = serde_json::from_slice(&json).map(|object| DeserializeGuard(Ok(object)));
                 Arc::new(direct.or_else(|_| serde_json::from_slice(&json)).ok()?)
             }

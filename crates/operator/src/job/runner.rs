@@ -1,4 +1,21 @@
-//! The life of a Job: it is described, started, observed until it has a result, and stopped.
+//! Runs the Jobs of a controller: describes and starts them, decides which state they are in, and stops them.
+//!
+//! # Invariants
+//!
+//! - Each Job is checked against the policy in its final form, just before it is created.
+//! - A predecessor of the same name is deleted only when the new Job is admitted and has a slot. A refusal or a full
+//!   namespace doesn't cost the last result and its logs.
+//! - The result is that of the command's container, not of the whole pod. An injected sidecar can keep a pod running,
+//!   or fail it, after the command has succeeded.
+//! - The caller saves a result before it stops the Job. Only the pod has the command's report, and stopping may delete
+//!   the pod.
+//!
+//! # Example
+//!
+//! A compaction exits with an error that a retry may cure, but the proxy of a service mesh keeps its pod running.
+//! [`JobRunner::observe`] returns `PodFailed` and stops that pod, so that Kubernetes starts another. There the command
+//! succeeds, and `observe` returns `Ended`, although the proxy still runs. The controller saves the result, and then
+//! calls [`JobRunner::stop`].
 
 use std::{
     collections::VecDeque,
@@ -33,7 +50,7 @@ use crate::{
     runtime::Context,
 };
 
-/// Few pods have to be remembered, because the result of a Job is read within seconds.
+/// How many pods [`JobRunner::remember`] keeps. Few are needed, because the result of a Job is read within seconds.
 const MAX_REMEMBERED_PODS: usize = 100;
 
 /// Runs the Jobs of one controller. Clones share their state.
@@ -64,12 +81,12 @@ pub enum JobState {
     Running,
     /// The newest pod has failed. Kubernetes will start another one, or fail the Job.
     PodFailed(JobResult),
-    /// The result is certain. Save it before [`JobRunner::stop`], which may take the pod along.
+    /// The result is final. Save it before calling [`JobRunner::stop`], which may cause the pod to be deleted.
     Ended(JobResult),
 }
 
 impl JobRunner {
-    /// `default_image` is the installation's steward.
+    /// `default_image` is the installation's image of the steward.
     pub fn new(context: &Context, default_image: &str) -> Self {
         Self {
             context: context.clone(),
@@ -90,7 +107,8 @@ impl JobRunner {
         let (client, namespace) = (&self.context.client, etcd.namespace_any());
         let store = JobStore::resolve(client, &namespace, store).await?;
         let mut job = StewardJob::of_etcd(command, etcd, members, &store, &self.default_image)?;
-        // In the finished Job, these can't be told from Druid's own. The Etcd reports what is only warned of.
+        // The user's volumes, mounts and variables are reviewed here, because in the finished Job they can't be told
+        // from Druid's own. Violations that are only warnings are dropped, since the Etcd's status reports them.
         let additions = Additions::of_jobs(&etcd.spec);
         let mut review = Review::new(&self.context.policy, &namespace);
         review.additions(&additions);
@@ -166,10 +184,12 @@ impl JobRunner {
     pub async fn observe(&self, job: &Job) -> Result<JobState, RequestError> {
         let (client, now) = (&self.context.client, clock::now());
         let is_retry = job.status.as_ref().and_then(|status| status.failed) > Some(0);
+        // A first attempt whose pod is ready needs no request for the pods.
         if is_running(job) && is_ready(job) && !is_retry {
             return Ok(JobState::Running);
         }
         let mut pods = pods_of(client, job).await?;
+        // The pod may have been deleted when the Job ended, and only the pod says why it has failed.
         if pods.is_empty() && !is_running(job) {
             pods.extend(self.remembered().iter().find(|pod| is_pod_of(pod, job)).cloned());
         }

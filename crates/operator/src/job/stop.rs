@@ -25,7 +25,8 @@ pub(super) async fn stop(client: &Client, job: &Job, pod: Option<&Pod>) -> Resul
     let Some(pod) = pod.filter(|pod| is_active(pod)) else {
         return expire(client, job).await;
     };
-    // With a lower limit the Job would fail at once, and its pod be deleted.
+    // The limit is the number of failures so far, so the failure of this pod ends the Job. With a lower limit the Job
+    // would fail at once, and its pod would be deleted.
     let failed = job.status.as_ref().and_then(|status| status.failed).unwrap_or(0);
     patch_spec(client, job, json!({"backoffLimit": failed})).await?;
     expire_pod(client, job, pod).await
@@ -42,7 +43,8 @@ pub(super) async fn stop_sidecars(client: &Client, job: &Job, pod: &Pod) -> Resu
     Ok(lingers)
 }
 
-/// A deadline moves the pod into the scope `Terminating`, whose quota may refuse it. Then the Job ends, at the cost of the log.
+/// Stops a pod by giving it a deadline. That puts the pod into the quota scope `Terminating`, whose quota may refuse
+/// it. Then the Job gets the deadline instead, which deletes the pod and its log.
 async fn expire_pod(client: &Client, job: &Job, pod: &Pod) -> Result<(), RequestError> {
     match expire(client, pod).await {
         Err(error) if error.is_refusal() => expire(client, job).await,
@@ -50,12 +52,12 @@ async fn expire_pod(client: &Client, job: &Job, pod: &Pod) -> Result<(), Request
     }
 }
 
-/// The containers tell this a moment before the pod's phase does.
+/// Whether all containers have exited with 0. They show this a moment before the pod's phase does.
 fn has_succeeded(job: &Job, pod: &Pod) -> bool {
     terminated_state(job, pod).is_some() && exit_codes(pod).all(|code| code == Some(0))
 }
 
-/// `None` for each container that hasn't ended.
+/// The exit codes of the containers, with `None` for each that hasn't ended.
 fn exit_codes(pod: &Pod) -> impl Iterator<Item = Option<i32>> {
     let containers = pod
         .status
@@ -75,7 +77,7 @@ async fn expire(client: &Client, object: &impl Applicable) -> Result<(), Request
     patch_spec(client, object, json!({"activeDeadlineSeconds": STOP_DEADLINE})).await
 }
 
-/// The UID makes the patch fail for another object of the same name.
+/// Patches the spec of exactly this object. The UID makes the patch fail for another object of the same name.
 async fn patch_spec<K: Applicable>(client: &Client, object: &K, spec: Value) -> Result<(), RequestError> {
     let api = Api::<K>::namespaced(client.clone(), &object.namespace_any());
     let (name, patch) = (

@@ -1,5 +1,7 @@
-//! The objects for which a reconciler may keep something in memory. No reconcile sees the deletion of an object whose
-//! finalizer was removed by hand, or that went while the watch was broken.
+//! Tracks the objects for which a reconciler may keep state in memory, so that the state is dropped when they are gone.
+//!
+//! The reconciler can't do this itself. No reconcile sees the deletion of an object whose finalizer was removed by
+//! hand, or that was deleted while the watch was broken.
 
 use std::{
     collections::HashMap,

@@ -1,5 +1,5 @@
-//! Reports objects that can't be decoded. Nothing is done for them, so their status would go on saying what was true
-//! before.
+//! Reports objects that can't be decoded. They aren't reconciled, so their status would otherwise stay as it was, and
+//! could go on saying that all is well.
 
 use api::{
     Namespaced,
@@ -17,7 +17,8 @@ use service::clock;
 
 use crate::runtime::Context;
 
-/// Publishes an Event, and makes conditions unknown: those whose types `select` returns for the present ones.
+/// Publishes an Event, and sets conditions to Unknown. `select` gets the present conditions, and returns the types to
+/// set.
 pub(super) async fn report<K>(
     context: &Context,
     object: &DeserializeGuard<K>,
@@ -35,7 +36,7 @@ where
     let events = &context.events;
     events.warning(object, "Reconcile", UNDECODABLE, &message).await;
 
-    // The cache has only its metadata.
+    // The cache has only the metadata of such an object, so the status is read from the API server.
     let kind = ApiResource::erase::<K>(&());
     let api = Api::<DynamicObject>::namespaced_with(context.client.clone(), &namespace, &kind);
     let live = api.get_opt(&name).await?;

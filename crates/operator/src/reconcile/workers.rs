@@ -1,7 +1,7 @@
 //! Shares the workers of a controller between namespaces.
 //!
-//! An object beyond its namespace's share doesn't wait in its reconcile, because kube polls all running reconciles at each
-//! event. It leaves its name in a queue, and is triggered again at its turn.
+//! An object beyond its namespace's share doesn't wait inside its reconcile, because kube polls all running reconciles
+//! at each event. The object's name is queued instead, and the object is triggered again at its turn.
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
@@ -23,14 +23,14 @@ pub(super) struct Workers {
 /// The objects of one namespace, by name.
 #[derive(Debug, Default)]
 struct Share {
-    /// They are being reconciled, or have been triggered for it.
+    /// The objects that are being reconciled, or whose turn has come.
     working: HashSet<String>,
     queue: VecDeque<String>,
-    /// The index of `queue`.
+    /// The names in `queue`, for fast look-ups.
     queued: HashSet<String>,
 }
 
-/// Is released when it is dropped.
+/// The right to reconcile one object. Dropping it passes the worker on.
 #[derive(Debug)]
 pub(super) struct Worker<'a> {
     workers: &'a Workers,
@@ -50,7 +50,7 @@ impl Workers {
         (workers, receiver)
     }
 
-    /// `None` if the object has to wait for its turn.
+    /// Takes a worker for the object. If its namespace has none left, queues the object and returns `None`.
     pub(super) fn take<'a>(&'a self, namespace: &'a str, name: &'a str) -> Option<Worker<'a>> {
         let mut shares = self.shares();
         let share = shares.entry(namespace.to_owned()).or_default();
