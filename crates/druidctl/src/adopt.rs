@@ -1,7 +1,15 @@
-//! `druidctl adopt`: moves the cluster of any StatefulSet to an Etcd, while it serves.
+//! `druidctl adopt`: turns the etcd cluster of any StatefulSet into an Etcd, while it serves.
 //!
-//! Each round observes the [`Facts`], decides on one step, and takes it. Nothing else is remembered, so the command may end at
-//! any time, and be run again. Before the first step, a [`trial`] shows whether the Etcd would work.
+//! The Etcd's members (the *new* ones) join the cluster, and the StatefulSet's (the *old* ones) then leave it one at a
+//! time. Each round observes the [`Facts`], has [`decision`] choose one step, and takes it. Before the first step, a
+//! [`trial`] shows whether the Etcd would work. Without `--move` or `--abort`, the command ends after that check. See
+//! docs/design/0053-adoption.md.
+//!
+//! # Invariants
+//!
+//! - All progress is derived from the Kubernetes objects and etcd's list of members. So the command can be killed at
+//!   any point and run again, and it repeats the steps that Helm has reverted.
+//! - The only state in memory is the time of the last change to DNS. Each run assumes a change at its start.
 
 mod chart;
 mod clients;
@@ -51,10 +59,25 @@ use crate::{
     scope::Scope,
 };
 
-/// etcd has no watch for its members.
+/// The time between two rounds that wait. etcd has no watch for its list of members.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// For so long, clients may get the former addresses of a Service from DNS. It is the time to live that Kubernetes sets up.
+/// How long clients may still get the former addresses of a Service from DNS. It is the default TTL in Kubernetes.
 const DNS_CACHE_TIME: Duration = Duration::from_secs(30);
+
+const DRUID_GROUP: &str = "druid.gardener.cloud";
+const CORE_GROUP: &str = "";
+/// The rights that the dry run of the Etcd needs.
+const RIGHTS_TO_APPLY: &[RbacRule] = &[RbacRule::new(DRUID_GROUP, "etcds", &["create", "patch"])];
+/// The rights that the trial needs besides [`RIGHTS_TO_APPLY`].
+const RIGHTS_FOR_TRIAL: &[RbacRule] = &[
+    RbacRule::new(DRUID_GROUP, "etcds", &["list", "watch", "delete"]),
+    RbacRule::new("apps", "statefulsets", &["get"]),
+    RbacRule::new(CORE_GROUP, "pods", &["get", "watch", "create", "delete"]),
+    RbacRule::new(CORE_GROUP, "pods/exec", &["get", "create"]),
+    RbacRule::new(CORE_GROUP, "events", &["list"]),
+    RbacRule::new(CORE_GROUP, "secrets", &["get"]),
+    RbacRule::new(CORE_GROUP, "serviceaccounts", &["get"]),
+];
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -127,7 +150,8 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     let wishes = args.wishes()?;
     let mut observer = Observer::new(scope, name, wishes).await?;
     let mut facts = observer.observe().await?;
-    // Who may not delete what a trial has left starts none either, and hears of that then.
+    // A killed command may have left the Etcd of its trial. A denial is ignored here: a user without these rights
+    // starts no trial either, and is told so by `check`.
     unless_denied(trial::clean_up(&observer.scope, &facts.source, |_| true).await)?;
     let mut next = args.decide(&facts, false);
     let mut findings = Findings {
@@ -171,7 +195,8 @@ impl Args {
         })
     }
 
-    /// Checks once what the facts don't tell: whether the file gives an Etcd that works, or else agrees with the one that exists.
+    /// Runs the checks that are made only once. If the Etcd exists, the user's file has to agree with it. Otherwise the
+    /// Etcd has to pass a dry run and the trial.
     async fn check(
         &self,
         observer: &Observer,
@@ -190,11 +215,12 @@ impl Args {
             return Ok(());
         }
         let scope = &observer.scope;
-        // A move without these rights has to fail before its first step, which the dry run sees to.
+        // With `--move`, missing rights don't skip the dry run. It then fails, and so stops the adoption before its
+        // first step.
         if !self.moves
-            && let Some(lack) = lack(scope, TO_APPLY).await?
+            && let Some(missing) = missing_rights(scope, RIGHTS_TO_APPLY).await?
         {
-            findings.not_tried("The Etcd", &lack);
+            findings.not_tried("The Etcd", &missing);
             return Ok(());
         }
         if let Err(error) = execute::apply_etcd(scope, facts, true).await {
@@ -207,18 +233,18 @@ impl Args {
         if self.skip_trial || !next.is_under_way() {
             return Ok(());
         }
-        if let Some(lack) = lack(scope, TO_TRY).await? {
-            findings.not_tried("The Etcd", &lack);
+        if let Some(missing) = missing_rights(scope, RIGHTS_FOR_TRIAL).await? {
+            findings.not_tried("The Etcd", &missing);
             return Ok(());
         }
         trial::run(observer, facts, findings).await
     }
 
-    fn decide(&self, facts: &Facts, are_names_settled: bool) -> Next {
+    fn decide(&self, facts: &Facts, is_dns_settled: bool) -> Next {
         if self.abort {
-            decision::backward(facts, are_names_settled)
+            decision::backward(facts, is_dns_settled)
         } else {
-            decision::forward(facts, are_names_settled)
+            decision::forward(facts, is_dns_settled)
         }
     }
 
@@ -238,7 +264,7 @@ impl Args {
     /// Takes steps until the end, an obstacle or the timeout.
     async fn drive(&self, observer: &mut Observer) -> Result<(Box<Facts>, Next)> {
         let (progress, start) = (Progress::start(), Instant::now());
-        // An earlier run may have changed a name just now.
+        // An earlier run may have changed a name in DNS just before this one began.
         let mut names_changed = start;
         loop {
             let facts = observer.observe().await?;
@@ -312,32 +338,14 @@ impl Args {
     }
 }
 
-// FOLDED: The rights that a look needs beyond reading. They are asked for beforehand: a denial halfway would leave objects behind,
-// FOLDED: and has the same status code as the refusal of a quota or a policy.
-
-const DRUID: &str = "druid.gardener.cloud";
-const CORE: &str = "";
-
-struct Rule {
+/// Verbs on a resource, as in a rule of a Role.
+struct RbacRule {
     group: &'static str,
     resource: &'static str,
     verbs: &'static [&'static str],
 }
 
-/// For the dry run of the Etcd.
-const TO_APPLY: &[Rule] = &[Rule::new(DRUID, "etcds", &["create", "patch"])];
-/// For the trial, besides [`TO_APPLY`].
-const TO_TRY: &[Rule] = &[
-    Rule::new(DRUID, "etcds", &["list", "watch", "delete"]),
-    Rule::new("apps", "statefulsets", &["get"]),
-    Rule::new(CORE, "pods", &["get", "watch", "create", "delete"]),
-    Rule::new(CORE, "pods/exec", &["get", "create"]),
-    Rule::new(CORE, "events", &["list"]),
-    Rule::new(CORE, "secrets", &["get"]),
-    Rule::new(CORE, "serviceaccounts", &["get"]),
-];
-
-impl Rule {
+impl RbacRule {
     const fn new(group: &'static str, resource: &'static str, verbs: &'static [&'static str]) -> Self {
         Self {
             group,
@@ -347,8 +355,11 @@ impl Rule {
     }
 }
 
-/// Says which of the rights the user lacks, if any.
-async fn lack(scope: &Scope, rules: &[Rule]) -> Result<Option<String>> {
+/// A message that names the rights which the user lacks, or `None` if the user has all.
+///
+/// The rights are checked beforehand. A denial halfway through a trial would leave objects behind, and has the same
+/// status code as the refusal of a quota or a policy.
+async fn missing_rights(scope: &Scope, rules: &[RbacRule]) -> Result<Option<String>> {
     let rights = rules
         .iter()
         .flat_map(|rule| rule.verbs.iter().map(move |verb| (rule, verb)));

@@ -1,4 +1,19 @@
-//! `druidctl promote`, `replace` and `restart --member`: operations on one member.
+//! `druidctl promote`, `replace` and `restart --member`: operations on one member. Decides whether a member's volume
+//! may be deleted.
+//!
+//! # Invariants
+//!
+//! - `replace` deletes a volume only if the other members have a quorum without it, and so have every committed write.
+//!   The Etcd's status and the pods must both show that.
+//! - A volume that may have data which the others lack is never deleted, whatever the user confirms.
+//! - The checks are repeated after the prompt, and each deletion names the UID of its object. The cluster may have
+//!   changed in the meantime.
+//!
+//! # Example
+//!
+//! `main-0` is down with a damaged volume, and `main-1` and `main-2` serve. `druidctl replace main-0` asks for consent.
+//! While the prompt is open, the pod of `main-2` fails. The second check finds that only one of three members serves,
+//! and refuses: `main-0` may now be needed for writes that `main-1` lacks.
 
 use api::{
     conditions::{cluster_id_mismatch, member as reason},
@@ -85,19 +100,21 @@ pub(crate) async fn replace(connection: &Connection, args: &ReplaceArgs) -> Resu
             target.scope.namespace, member.claim, member.name
         );
         args.consent.confirm_loss(&consequence, &member.name)?;
-        // The question may have been open for long.
+        // The prompt may have been open for a long time, so the checks are repeated with the current state.
         target = Target::read(target.scope, &target.name).await?;
         check_replaceable(&target, &member).await?;
     }
     let pod = pod_of(&target, &member).await?;
     if let Some(claim) = claim {
-        // Without the right to delete the pod, the volume would go with the next restart, whenever that is.
+        // A dry run first shows that the pod may be deleted. Otherwise the deleted claim would stay until the pod's
+        // next restart, and the volume would be lost at a moment that nobody has checked.
         delete(&target, &*pod, true).await?;
         output::print(&delete(&target, &claim, args.change.dry_run).await?)?;
     }
     renew_pod(&target, &member, &pod, args.change).await
 }
 
+/// Replaces a member's pod. Asks for consent first if the cluster has no quorum without that member.
 pub(crate) async fn restart(
     target: &Target,
     member: &Member,
@@ -190,9 +207,9 @@ async fn check_replaceable(target: &Target, member: &Member) -> Result<()> {
     }
 }
 
-/// Why the member's volume has to stay.
+/// Why the member's volume must not be deleted, or `None` if it may be.
 fn obstacle(etcd: &Etcd, pods: &[Pod], member: &Member, record: Option<&EtcdMember>) -> Option<&'static str> {
-    // While its pod is down, the Etcd's status no longer has the member's own reason.
+    // While the member's pod is down, the Etcd's status only says that. The member's own reason is still in its record.
     let has_reported_unique_data = record
         .and_then(|record| record.status.as_ref())
         .into_iter()
@@ -226,7 +243,8 @@ fn obstacle(etcd: &Etcd, pods: &[Pod], member: &Member, record: Option<&EtcdMemb
     )
 }
 
-/// The pods have to agree with the status, which is old if the custodian doesn't run.
+/// Whether a majority of all members serves without `member`. A voter counts only if its pod is ready too, because the
+/// Etcd's status is stale while the custodian doesn't run.
 fn others_have_quorum(etcd: &Etcd, pods: &[Pod], member: &Member) -> bool {
     let others = voters(etcd)
         .filter_map(|voter| Member::find(etcd, &voter.name))

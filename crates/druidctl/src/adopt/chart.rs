@@ -19,7 +19,8 @@ pub(super) fn has_upgrade_hook(source: &Source) -> bool {
     if !is_bitnamis {
         return claims_hook && name == Some("etcd");
     }
-    // The hook has replaced both. Users of later versions may add the variable themselves.
+    // The `preStop` script and this variable belong to the versions before the hook. Users of later versions may add
+    // the variable themselves, so it only counts if the label doesn't name such a version.
     let has_pre_stop = json!(source.container.lifecycle)
         .to_string()
         .contains(PRE_STOP_SCRIPT);

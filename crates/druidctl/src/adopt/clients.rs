@@ -30,14 +30,14 @@ pub(super) const HELM_POLICY: &str = "helm.sh/resource-policy";
 
 type Labels = BTreeMap<String, String>;
 
-/// The Services that lead clients to the old members, or did before the move. The headless one is among them.
+/// The Services that lead clients to the old members, or did before the adoption. The headless one is included.
 pub(super) fn services<'a>(source: &'a Source, all: &'a [Service]) -> impl Iterator<Item = &'a Service> {
     selecting(source, all).filter(move |service| {
         service.name_any() == source.service || ports(service).any(|port| is_for_clients(source, port))
     })
 }
 
-/// The Services that select all old pods, or did before the move.
+/// The Services that select all old pods, or did before the adoption.
 pub(super) fn selecting<'a>(
     source: &Source,
     all: &'a [Service],
@@ -46,7 +46,7 @@ pub(super) fn selecting<'a>(
     all.iter().filter(move |service| selects(service, &old))
 }
 
-/// Whether a Service selected pods with these labels before the move.
+/// Whether a Service selected pods with these labels before the adoption.
 pub(super) fn selects(service: &Service, labels: &Labels) -> bool {
     let selector = original_selector(service);
     !selector.is_empty() && selector.iter().all(|(key, value)| labels.get(key) == Some(value))
@@ -79,7 +79,8 @@ fn is_for_clients(source: &Source, port: &ServicePort) -> bool {
     }
 }
 
-/// The ports of a moved Service at which the new members don't listen. Only old members have used the port for peers.
+/// The ports of a redirected Service at which the new members don't listen. The peer port isn't reported, because only
+/// the old members have used it.
 pub(super) fn unserved_ports(facts: &Facts, service: &Service) -> Vec<String> {
     let (source, peers) = (&facts.source, facts.old_peer_port());
     let is_served = |port: &&ServicePort| {
@@ -93,8 +94,10 @@ pub(super) fn unserved_ports(facts: &Facts, service: &Service) -> Vec<String> {
     unserved.map(|port| port.port.to_string()).collect()
 }
 
-/// An upgrade by Helm sets its own keys back and keeps all others, which would leave the Service without pods. So the selector
-/// has only keys of the `former` one, where that is enough to tell the new members from other pods.
+/// The selector for the new members.
+///
+/// An upgrade by Helm sets its own keys back and keeps all others, which would leave the Service without pods. So the
+/// selector has only keys of the `former` one, where that is enough to tell the new members from other pods.
 fn new_selector(facts: &Facts, former: &Labels) -> Labels {
     let (mut selector, name) = (facts.new_labels(), facts.name());
     let is_namesake = |pod: &Pod| {
@@ -108,12 +111,12 @@ fn new_selector(facts: &Facts, former: &Labels) -> Labels {
     selector
 }
 
-pub(super) fn is_moved(facts: &Facts, service: &Service) -> bool {
+pub(super) fn is_redirected(facts: &Facts, service: &Service) -> bool {
     former_selector(service).is_some_and(|former| selector(service) == new_selector(facts, &former))
 }
 
 /// The patch that leads a Service to the new members. Its address stays.
-pub(super) fn move_patch(facts: &Facts, service: &Service) -> Value {
+pub(super) fn redirect_patch(facts: &Facts, service: &Service) -> Value {
     let former = original_selector(service);
     // The number suits the pods of both sides, which may have different names for the port.
     let ports = ports(service).cloned().map(|mut port| {
@@ -128,7 +131,7 @@ pub(super) fn move_patch(facts: &Facts, service: &Service) -> Value {
     })
 }
 
-/// The patch that takes back what a move has done to a Service, if it has done anything.
+/// The patch that reverts what an adoption has done to a Service, if it has done anything.
 pub(super) fn restore_patch(service: &Service) -> Option<Value> {
     let former = former_selector(service);
     (former.is_some() || service.annotations().contains_key(HELM_POLICY)).then(|| {
@@ -146,8 +149,9 @@ fn selector_patch(service: &Service, wanted: Labels) -> BTreeMap<String, Option<
         .collect()
 }
 
-/// Whether the names of the old pods are to lead to the new members. Bitnami's upgrade hook would find them there, and remove them.
-pub(super) fn moves_pod_names(facts: &Facts) -> bool {
+/// Whether the names of the old pods are to lead to the new members. If the chart has Bitnami's upgrade hook, the user
+/// has to ask for it, because the hook would find the new members under those names and remove them.
+pub(super) fn redirects_pod_names(facts: &Facts) -> bool {
     facts.wishes.pod_names
         || facts.objects.slice.is_some()
         || (facts.objects.may_write_slices && !chart::has_upgrade_hook(&facts.source))
@@ -159,13 +163,14 @@ pub(super) fn slice_name(source: &Source) -> String {
 
 /// The EndpointSlice that keeps the names of old pods in DNS, with what it changes, if the existing one isn't right.
 ///
-/// A name leads to the new members only once its own member is removed: etcd answers a message for another member as it answers
-/// a removed sender. Until then, the last pod's name has the pod's address, since the headless Service no longer selects it.
+/// A name leads to the new members only once its own member is removed. etcd answers a Raft message that is meant for
+/// another member as if the sender had been removed. Until then, the last pod's name has the pod's own address, since
+/// the headless Service no longer selects it.
 pub(super) fn missing_slice(facts: &Facts) -> Option<(Value, String)> {
     let source = &facts.source;
     let headless =
         services(source, &facts.objects.services).find(|service| service.name_any() == source.service)?;
-    let address = stable_address(facts).filter(|_| moves_pod_names(facts))?;
+    let address = stable_address(facts).filter(|_| redirects_pod_names(facts))?;
     let endpoints = facts
         .objects
         .slice
@@ -225,14 +230,15 @@ fn pod_address<'a>(facts: &'a Facts, name: &str, other: &str) -> Option<&'a str>
         .find(|address| address.contains(':') == other.contains(':'))
 }
 
-/// The address of a Service that leads to the new members at the pods' port. An old one outlasts the Etcd, if that is created again.
+/// The address of a Service that leads to the new members at the pods' port. A redirected Service is preferred to the
+/// Etcd's own, because it keeps its address if the Etcd is created again.
 fn stable_address(facts: &Facts) -> Option<&str> {
     let (source, all) = (&facts.source, &facts.objects.services);
     let own = all
         .iter()
         .filter(|service| service.name_any() == names::client_service(&facts.name()));
-    let moved = services(source, all).filter(|service| is_moved(facts, service));
-    moved
+    let redirected = services(source, all).filter(|service| is_redirected(facts, service));
+    redirected
         .chain(own)
         .filter(|service| ports(service).any(|port| port.port == i32::from(source.client_port())))
         .filter_map(|service| service.spec.as_ref()?.cluster_ip.as_deref())

@@ -111,7 +111,8 @@ impl Sessions {
         call(async { Ok(leader.client.move_leader(to).await.map(drop)?) }).await
     }
 
-    /// A member may take a connected peer for inactive, and refuse (etcd-io/etcd#14523), so each is asked in turn.
+    /// Removes a member. One member may take a connected peer for inactive, and refuse (etcd-io/etcd#14523), so each is
+    /// asked in turn.
     pub(super) async fn remove_member(&mut self, id: u64) -> Result<(), String> {
         let mut result = Err("no member answers".to_owned());
         for session in self.0.values_mut() {

@@ -1,8 +1,23 @@
-//! The next step of a move, or of its abort. Pure.
+//! Decides the next step of an adoption, or of its abort. Pure.
 //!
-//! - An old member stops before it is removed. Bitnami's image would else delete its data, and add it again.
-//! - It stops only while all other members serve, and a new one leads and has taken a backup.
-//! - Clients move before the first one stops. Only the headless Service waits for the last: peers need its names.
+//! # Invariants
+//!
+//! - The old volumes outlive their pods. Their retention policy is set to `Retain` before any pod stops.
+//! - An old member stops before it is removed. Bitnami's image would answer a removal by deleting its data and adding
+//!   itself again.
+//! - An old member stops only while all other members serve, at least three of them new, and after a new member has
+//!   become the leader and the Etcd has a backup. So the quorum survives the stop.
+//! - Clients are redirected to the new members before the first old one stops. Only the headless Service waits until
+//!   one old pod is left, because peers reach the old members by the names that it publishes.
+//! - An abort gives the Services back, and waits for DNS caches, before it deletes the Etcd. It is refused once the
+//!   last old member has been stopped.
+//!
+//! # Example
+//!
+//! StatefulSet `db` has three members. The three of Etcd `db-main` join, which makes six voters. `db-main-0` becomes
+//! the leader and takes a backup, and the client Service is redirected. `db-2` stops, with five of six voters left, and
+//! is removed. `db-1` follows. Then the headless Service is redirected, and `db-0` stops, with three of four voters
+//! left. After its removal, `bootstrapWithExistingCluster` is taken out of the spec.
 
 use api::{
     conditions::{all_members_updated, backup_ready},
@@ -23,18 +38,18 @@ use super::{
 };
 use crate::change::{activity, is_settled, spec_patch};
 
-const NAMES_SETTLE: &str = "DNS caches forget the former addresses";
+const WAITING_FOR_DNS: &str = "DNS caches forget the former addresses";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Next {
-    /// With what the step does.
+    /// A step, with its description for the user.
     Take(Step, String),
     Wait(String),
     Blocked(Vec<Obstacle>),
     Done(String),
 }
 
-/// One write. Patches hold only for the version of the object that was observed.
+/// One write to Kubernetes or etcd. A patch applies only to the observed version of its object, as an optimistic lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     PatchSet(Value),
@@ -45,7 +60,7 @@ pub(super) enum Step {
     DeleteEtcd,
     ApplySlice(Value),
     DeleteSlice,
-    /// From the member in this pod to the one with this ID.
+    /// Transfers the leadership from the member in this pod to the member with this ID.
     MoveLeader(String, u64),
     RemoveMember(u64),
 }
@@ -57,6 +72,7 @@ impl Next {
 }
 
 impl Step {
+    /// Whether the step may change what DNS answers.
     pub(super) fn changes_names(&self) -> bool {
         match self {
             Self::PatchService(_, patch) => patch.get("spec").is_some(),
@@ -65,8 +81,11 @@ impl Step {
     }
 }
 
-/// The next step towards the Etcd. `are_names_settled`: DNS gives out no address from before the last change.
-pub(super) fn forward(facts: &Facts, are_names_settled: bool) -> Next {
+/// The next step of the adoption. `is_dns_settled` says that DNS caches have expired since the last change of a name.
+///
+/// The stages are tried in order, and each returns `None` if it has nothing to do. So a pod stops only in a round in
+/// which all earlier stages are satisfied.
+pub(super) fn forward(facts: &Facts, is_dns_settled: bool) -> Next {
     if let Some(next) = prepare(facts) {
         return next;
     }
@@ -77,8 +96,8 @@ pub(super) fn forward(facts: &Facts, are_names_settled: bool) -> Next {
     finish_stop(facts)
         .or_else(|| await_members(facts, cluster))
         .or_else(|| await_backup(facts, cluster))
-        .or_else(|| move_clients(facts))
-        .or_else(|| stop_next(facts, are_names_settled))
+        .or_else(|| redirect_clients(facts))
+        .or_else(|| stop_next(facts, is_dns_settled))
         .unwrap_or_else(|| end_join(facts))
 }
 
@@ -86,7 +105,7 @@ fn no_quorum(cause: &str) -> Next {
     Next::Wait(format!("no member answers with a quorum: {cause}"))
 }
 
-/// The steps up to the Etcd. They come again if a tool undoes them.
+/// The steps up to the creation of the Etcd. They are checked in each round, and repeated if a tool has reverted them.
 fn prepare(facts: &Facts) -> Option<Next> {
     let (source, name) = (&facts.source, facts.name());
     if facts.etcd.metadata.deletion_timestamp.is_some() {
@@ -124,7 +143,7 @@ fn prepare(facts: &Facts) -> Option<Next> {
         json!(copy.and_then(|secret| secret.data.as_ref())),
         credentials::secret(source),
     );
-    // Once the Etcd has the copy, that is where its password is changed.
+    // Once the Etcd exists, users change its password in the copy, so an existing copy is no longer overwritten.
     let is_due = credentials::are_needed(source, &facts.etcd) && (copy.is_none() || !facts.exists);
     if is_due
         && wanted["data"]
@@ -151,7 +170,8 @@ fn patch_service(service: &Service, patch: Value, before: &str, after: &str) -> 
     Next::Take(Step::PatchService(name, patch), what)
 }
 
-/// Removes an old member whose pod was stopped, unless its `preStop` hook has. Until then it only makes the quorum larger.
+/// Waits for a stopping pod to go, and then removes its member, unless the pod's `preStop` hook has done so. Until it
+/// is removed, the stopped member still counts towards the size of the quorum.
 fn finish_stop(facts: &Facts) -> Option<Next> {
     let (source, running) = (&facts.source, facts.source.ordinals());
     let stops = |pod: &&Pod| {
@@ -173,7 +193,8 @@ fn remove(member: &Member) -> Next {
     )
 }
 
-/// Waits until all members serve, but for the next one to stop, and nothing else is about to change them.
+/// Waits until all members serve, except perhaps the next one to stop, and neither a rollout nor the chart's upgrade
+/// hook is about to change them.
 fn await_members(facts: &Facts, cluster: &Cluster) -> Option<Next> {
     let last = facts.source.ordinals().last()?;
     if let Some(hook) = facts.objects.pods.iter().find(|pod| is_upgrade_hook(facts, pod)) {
@@ -192,7 +213,8 @@ fn await_members(facts: &Facts, cluster: &Cluster) -> Option<Next> {
         facts.etcd.spec.replicas,
     );
     let status = facts.etcd.status.as_ref();
-    // Without either, the Etcd may have a cluster of its own.
+    // The new members are known to have joined if etcd lists old members too, or if the Etcd's status says so.
+    // Otherwise they may have formed a cluster of their own.
     let has_joined = facts.old_members().next().is_some()
         || status.is_some_and(|status| status.bootstrap_with_existing_cluster.is_some());
     let are_all = serving == new.len() && i32::try_from(serving) == Ok(wanted) && serving >= MIN_REPLICAS;
@@ -224,7 +246,8 @@ fn is_upgrade_hook(facts: &Facts, pod: &Pod) -> bool {
         && !matches!(phase, Some("Succeeded" | "Failed"))
 }
 
-/// The steward of the leader takes the backups, and begins with a full snapshot.
+/// Transfers the leadership to a new member, and waits for a backup. Only the steward beside the leader takes backups,
+/// and the old members have no steward.
 fn await_backup(facts: &Facts, cluster: &Cluster) -> Option<Next> {
     facts.source.ordinals().last()?;
     let leader = cluster.members.iter().find(|member| member.id == cluster.leader);
@@ -247,44 +270,47 @@ fn await_backup(facts: &Facts, cluster: &Cluster) -> Option<Next> {
         .status
         .as_ref()
         .and_then(|status| status.last_backup_time.as_ref());
-    // The store may have backups of an earlier attempt.
+    // The store may have backups of an earlier attempt, so the backups must reach the time when this Etcd was created.
     let is_stored =
         ready.is_some_and(Condition::is_true) && covered >= facts.etcd.metadata.creation_timestamp.as_ref();
     let cause = ready.map_or("it has no condition BackupReady yet", |ready| &ready.message);
     (!is_stored).then(|| Next::Wait(format!("Etcd {} takes a backup: {cause}", facts.name())))
 }
 
-/// The last pod's name is in the EndpointSlice before the headless Service stops publishing it.
-fn move_clients(facts: &Facts) -> Option<Next> {
+/// Redirects clients to the new members: first the ordinary Services, then the names of the pods, and last the headless
+/// Service. In this order, the last pod's name is in the EndpointSlice before the headless Service stops publishing it.
+fn redirect_clients(facts: &Facts) -> Option<Next> {
     let is_headless = |service: &&Service| service.name_any() == facts.source.service;
-    let unmoved = || services(facts).filter(|service| !clients::is_moved(facts, service));
-    let lead = |service: &Service| {
+    let remaining = || services(facts).filter(|service| !clients::is_redirected(facts, service));
+    let redirect = |service: &Service| {
         let found = obstacles::of_clients(facts);
         if !found.is_empty() {
             return Next::Blocked(found);
         }
-        let patch = clients::move_patch(facts, service);
+        let patch = clients::redirect_patch(facts, service);
         patch_service(service, patch, "lead Service", " to the new members")
     };
     let names =
         || clients::missing_slice(facts).map(|(slice, what)| Next::Take(Step::ApplySlice(slice), what));
     let headless = || {
-        unmoved()
+        remaining()
             .find(is_headless)
             .filter(|_| facts.source.ordinals().len() <= 1)
     };
-    unmoved()
+    remaining()
         .find(|service| !is_headless(service))
-        .map(lead)
+        .map(redirect)
         .or_else(names)
-        .or_else(|| headless().map(lead))
+        .or_else(|| headless().map(redirect))
 }
 
-fn stop_next(facts: &Facts, are_names_settled: bool) -> Option<Next> {
+/// Stops the old pod with the highest ordinal, once its volumes are safe and DNS caches have expired.
+fn stop_next(facts: &Facts, is_dns_settled: bool) -> Option<Next> {
     let (source, running) = (&facts.source, facts.source.ordinals());
     let pod = source.pod_name(running.clone().last()?);
     let uid = source.set.uid().unwrap_or_default();
-    // Kubernetes only releases the claims of pods that exist, and not those that an earlier scale-in has left.
+    // A claim that the StatefulSet still owns could be deleted with it. Only the claims of this pod are awaited,
+    // because Kubernetes never releases those that an earlier scale-in has left without a pod.
     let suffix = format!("-{pod}");
     let mut owners = facts
         .objects
@@ -294,17 +320,18 @@ fn stop_next(facts: &Facts, are_names_settled: bool) -> Option<Next> {
         .flat_map(kube::ResourceExt::owner_references);
     Some(if owners.any(|owner| owner.uid == uid) {
         Next::Wait("Kubernetes releases the old volumes from their StatefulSet".to_owned())
-    } else if are_names_settled {
+    } else if is_dns_settled {
         Next::Take(
             Step::PatchSet(json!({"spec": {"replicas": running.len() - 1}})),
             format!("stop pod {pod}"),
         )
     } else {
-        Next::Wait(NAMES_SETTLE.to_owned())
+        Next::Wait(WAITING_FOR_DNS.to_owned())
     })
 }
 
-/// Druid neither restores nor recovers a cluster whose spec names old members.
+/// Takes the old members out of the Etcd's spec, and waits for the rollout. Druid neither restores nor recovers a
+/// cluster whose spec names them.
 fn end_join(facts: &Facts) -> Next {
     if facts.etcd.spec.etcd.bootstrap_with_existing_cluster.is_some() {
         let patch = spec_patch(
@@ -325,8 +352,8 @@ fn end_join(facts: &Facts) -> Next {
     ))
 }
 
-/// The next step back to the old members that are left.
-pub(super) fn backward(facts: &Facts, are_names_settled: bool) -> Next {
+/// The next step of an abort, which returns the cluster to the old members that are left.
+pub(super) fn backward(facts: &Facts, is_dns_settled: bool) -> Next {
     let (source, name) = (&facts.source, facts.name());
     if !facts.has_begun() {
         return Next::Done(format!(
@@ -352,16 +379,18 @@ pub(super) fn backward(facts: &Facts, are_names_settled: bool) -> Next {
         .filter(|(_, member)| !member.is_learner)
         .collect();
     let serving = voters.iter().filter(|(_, member)| member.serving.is_some());
-    // The last old member may not serve until it has its name back: peers call it and check its certificate by that.
-    let moved_headless = services(facts)
-        .find(|service| service.name_any() == source.service && clients::is_moved(facts, service));
-    if moved_headless.is_none() && serving.count() < majority(voters.len()) {
+    // The old members must have a quorum of their own before the new ones go. But that can't be awaited while the
+    // headless Service is redirected: the last old member may not serve until it has its name back, by which peers call
+    // it and check its certificate.
+    let redirected_headless = services(facts)
+        .find(|service| service.name_any() == source.service && clients::is_redirected(facts, service));
+    if redirected_headless.is_none() && serving.count() < majority(voters.len()) {
         return Next::Wait("too few old members serve for a quorum of their own".to_owned());
     }
     if facts.objects.slice.is_some() {
         return Next::Take(Step::DeleteSlice, "end the names of the stopped pods".to_owned());
     }
-    if let Some((service, patch)) = moved_headless
+    if let Some((service, patch)) = redirected_headless
         .into_iter()
         .chain(services(facts))
         .find_map(|service| Some((service, clients::restore_patch(service)?)))
@@ -371,11 +400,12 @@ pub(super) fn backward(facts: &Facts, are_names_settled: bool) -> Next {
     if facts.exists {
         return match facts.etcd.metadata.deletion_timestamp {
             Some(_) => Next::Wait(format!("Etcd {name} is deleted: {}", activity(&facts.etcd))),
-            None if are_names_settled => Next::Take(Step::DeleteEtcd, format!("delete Etcd {name}")),
-            None => Next::Wait(NAMES_SETTLE.to_owned()),
+            None if is_dns_settled => Next::Take(Step::DeleteEtcd, format!("delete Etcd {name}")),
+            None => Next::Wait(WAITING_FOR_DNS.to_owned()),
         };
     }
-    // A deleted Etcd only removes the members whose votes the others need.
+    // The deletion of an Etcd leaves its members in etcd's list if the old ones have a quorum without them. They are
+    // removed here.
     if let Some(member) = cluster
         .members
         .iter()

@@ -1,4 +1,4 @@
-//! Takes one step of a move.
+//! Takes one step of an adoption.
 
 use api::v1alpha1::Etcd;
 use k8s_openapi::api::{
@@ -22,7 +22,7 @@ const FIELD_MANAGER: &str = "druidctl";
 
 pub(super) enum Taken {
     Done,
-    /// With the cause, which passes: the object has changed, or etcd refuses for now.
+    /// The step has failed for this transient cause: the object has changed, or etcd refuses for the moment.
     NotYet(String),
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn take(observer: &mut Observer, facts: &Facts, step: &Step) ->
     }
 }
 
-/// An apply, unlike a creation, fails for a misspelled field.
+/// Creates the Etcd by a server-side apply, which fails for a misspelled field where a plain creation wouldn't.
 pub(super) async fn apply_etcd(scope: &Scope, facts: &Facts, dry_run: bool) -> Result<Taken> {
     apply::<Etcd>(scope, &facts.name(), &facts.manifest, dry_run).await
 }

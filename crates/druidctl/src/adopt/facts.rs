@@ -1,4 +1,4 @@
-//! All that the decisions of a move depend on. Pure.
+//! The input of the decisions of an adoption: what was observed, and what the user has asked for. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::target;
 
-/// An old member stops before it is removed, which takes a quorum without it.
+/// The least number of new members. An old member stops before it is removed, so the others need a quorum without it.
 pub(super) const MIN_REPLICAS: usize = 3;
 
 /// What the command line asks for.
@@ -45,15 +45,15 @@ pub(super) struct Objects {
     pub(super) policies: Vec<NetworkPolicy>,
     /// The StatefulSet with the name that the Etcd's will have. Only read until the Etcd exists.
     pub(super) namesake_set: Option<StatefulSet>,
-    /// The same for its ServiceAccount.
+    /// The ServiceAccount with the name that the Etcd's will have. Only read until the Etcd exists.
     pub(super) namesake_account: Option<ServiceAccount>,
-    /// What leads the names of the old pods to the Etcd.
+    /// The EndpointSlice that keeps the names of the old pods in DNS, and leads them to the Etcd.
     pub(super) slice: Option<EndpointSlice>,
     /// The copy of the old members' password and keys.
     pub(super) credentials: Option<Secret>,
     /// The certificate in the Etcd's `serverTLSSecretRef` for clients.
     pub(super) server_certificate: Option<String>,
-    /// Kubernetes' roles `edit` and `admin` don't allow it.
+    /// Whether the user may write EndpointSlices. Kubernetes' roles `edit` and `admin` don't allow it.
     pub(super) may_write_slices: bool,
 }
 
@@ -66,8 +66,9 @@ pub(super) struct Facts {
     pub(super) cluster: Result<Cluster, String>,
     /// The Etcd as it exists, or else as it would be created.
     pub(super) etcd: Etcd,
+    /// Whether the Etcd exists. The Etcd of a trial doesn't count.
     pub(super) exists: bool,
-    /// The same as a manifest, with any fields that this druidctl doesn't know.
+    /// The Etcd as a manifest, with any fields that this druidctl doesn't know.
     pub(super) manifest: Value,
     /// The manifest that the file and the old pods give, even if the Etcd exists.
     pub(super) matching: Value,
@@ -88,7 +89,7 @@ pub(super) enum Fate {
     Carried,
     /// The user's file has another value for its field.
     Replaced,
-    /// It has no meaning under Druid, or Druid does the same.
+    /// The setting has no meaning under Druid, or Druid does the same anyway.
     Needless,
     Dropped,
 }
@@ -101,7 +102,7 @@ pub(super) struct Cluster {
     pub(super) leader: u64,
     /// Why a pod hasn't answered, by its name.
     pub(super) faults: BTreeMap<String, String>,
-    /// In etcd's words.
+    /// The raised alarms, in etcd's words.
     pub(super) alarms: Vec<String>,
     /// What etcd gives out for a password. `None` if authentication is off, or needs no password.
     pub(super) token: Option<Token>,
@@ -111,12 +112,12 @@ pub(super) struct Cluster {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Member {
     pub(super) id: u64,
-    /// Empty until it has started.
+    /// Empty until the member has started.
     pub(super) name: String,
     pub(super) peer_urls: Vec<String>,
     pub(super) client_urls: Vec<String>,
     pub(super) is_learner: bool,
-    /// Set if it has answered a linearizable read, which only a voter with a quorum does.
+    /// Set if the member has answered a linearizable read, which only a voter with a quorum does.
     pub(super) serving: Option<Serving>,
 }
 
@@ -126,10 +127,10 @@ pub(super) struct Serving {
     pub(super) version: String,
 }
 
-/// Whose member one is.
+/// Whether a member belongs to the old StatefulSet, to the Etcd, or to neither.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
-    /// With the ordinal of its pod.
+    /// A member of the StatefulSet, with the ordinal of its pod.
     Old(u32),
     New,
     Unknown,
@@ -154,7 +155,7 @@ impl Cluster {
 }
 
 impl Member {
-    /// For messages.
+    /// What messages call the member: its name, or its peer URLs while it has none.
     pub(super) fn label(&self) -> String {
         if self.name.is_empty() {
             self.peer_urls.join(",")
@@ -177,7 +178,9 @@ impl Facts {
         self.source.set.annotations().contains_key(ADOPTED_BY)
     }
 
-    /// Without a password, druidctl may have got in as the user in its certificate. Authentication needs the user `root`.
+    /// Whether etcd has authentication switched on. A token proves that. Without a password there is no token, but
+    /// druidctl may have been logged in by its certificate. Authentication then counts as on if the user `root` exists,
+    /// which it needs.
     pub(super) fn has_authentication(&self) -> bool {
         self.cluster.as_ref().is_ok_and(|cluster| {
             let has_password =
@@ -196,7 +199,7 @@ impl Facts {
             .unwrap_or(2380)
     }
 
-    /// By URLs where possible: a member has no name before it starts.
+    /// The side that a member belongs to. URLs decide where possible, because a member has no name before it starts.
     pub(super) fn side(&self, member: &Member) -> Side {
         let is_new_host = |url: &String| {
             let own = host(url)

@@ -16,18 +16,19 @@ use super::{
 use crate::error::{CtlError, Result, io_error, refuse};
 
 const TOP_LEVEL: [&str; 4] = ["apiVersion", "kind", "metadata", "spec"];
-/// druidctl writes this field, and removes it at the end of the move.
+/// druidctl writes this field, and removes it at the end of the adoption.
 const JOIN: &str = "bootstrapWithExistingCluster";
 
 /// The fields that druidctl sets, whatever the file says.
 const OWN_FIELDS: [&[&str]; 3] = [&["apiVersion"], &["metadata", "name"], &["metadata", "namespace"]];
 
-/// Reads a part of an Etcd, and refuses slips.
+/// Reads a part of an Etcd, and refuses likely mistakes.
 pub(super) fn read(path: &Path) -> Result<Value> {
     read_with(path, parse)
 }
 
-/// For an abort, which takes only names and credentials from the file, and which no slip may hold up.
+/// Reads the file without the checks. An abort takes only names and credentials from it, and no mistake in it may block
+/// the abort.
 pub(super) fn read_unchecked(path: &Path) -> Result<Value> {
     read_with(path, |text| {
         let mut all = documents(text)?.into_iter();

@@ -67,7 +67,8 @@ fn existing_cluster(source: &Source, cluster: &Cluster) -> Value {
     json!({"members": members, "clientEndpoints": endpoints})
 }
 
-/// Members may also advertise a Service, which will lead elsewhere.
+/// The client URL that has the name of the member's own pod. Members may also advertise a Service, which the adoption
+/// will redirect.
 pub(super) fn own_client_url<'a>(source: &Source, member: &'a Member) -> Option<&'a String> {
     member
         .client_urls

@@ -1,4 +1,4 @@
-//! What users have to know before a move, and what doesn't keep it from working. Pure.
+//! The notices before an adoption: what users have to know, although it doesn't prevent the adoption. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub(super) fn all(facts: &Facts) -> Vec<String> {
 fn pod_names(facts: &Facts) -> Option<String> {
     let source = &facts.source;
     let example = format!("{}.{}", source.pod_name(source.ordinals().start), source.service);
-    if !clients::moves_pod_names(facts) {
+    if !clients::redirects_pod_names(facts) {
         let why = if facts.objects.may_write_slices {
             "or pass --pod-names. The chart's upgrade hook would then remove the new members at a later `helm upgrade`"
         } else {
@@ -56,7 +56,7 @@ fn pod_names(facts: &Facts) -> Option<String> {
 /// The Services and ports that lead to the old pods, and won't lead to the new ones.
 fn services(facts: &Facts) -> Vec<String> {
     let (source, all) = (&facts.source, &facts.objects.services);
-    let moved: Vec<_> = clients::services(source, all).collect();
+    let redirected: Vec<_> = clients::services(source, all).collect();
     let old_pods: Vec<_> = facts
         .objects
         .pods
@@ -66,7 +66,7 @@ fn services(facts: &Facts) -> Vec<String> {
     let mut found = Vec::new();
     for service in all {
         let name = service.name_any();
-        if moved.contains(&service) {
+        if redirected.contains(&service) {
             let ports = clients::unserved_ports(facts, service).join(", ");
             found.extend((!ports.is_empty()).then(|| {
                 format!(
@@ -83,7 +83,8 @@ fn services(facts: &Facts) -> Vec<String> {
     found
 }
 
-/// Clients that ask etcd for its members go on to the URLs that they get.
+/// A notice about advertised URLs that the new members lack. Clients that ask etcd for its members connect to those
+/// URLs.
 fn advertised_urls(facts: &Facts) -> Option<String> {
     let source = &facts.source;
     let services: Vec<_> = clients::services(source, &facts.objects.services)

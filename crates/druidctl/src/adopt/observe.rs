@@ -1,4 +1,4 @@
-//! Reads the facts of a move, and changes nothing.
+//! Reads the facts of an adoption, and changes nothing.
 
 use std::collections::BTreeMap;
 
@@ -131,7 +131,8 @@ impl Observer {
         })
     }
 
-    /// Who may not read them starts no trial, which could change them.
+    /// Reads the StatefulSet and the ServiceAccount that have the Etcd's names. A denial is ignored, because a user who
+    /// may not read them starts no trial that could change them.
     async fn add_namesakes(&self, etcd: &str, objects: &mut Objects) -> Result<()> {
         let (set, account) = (names::stateful_set(etcd), names::service_account(etcd));
         objects.namesake_set = unless_denied(self.scope.get(&set).await)?.flatten();
@@ -139,7 +140,8 @@ impl Observer {
         Ok(())
     }
 
-    /// What the Etcd names wins over what the old members have. New members are checked against the old CA, as clients will do.
+    /// The credentials with which druidctl calls the members. Those in the Etcd's spec win over those of the old
+    /// members. New members are checked against the old CA, as clients will do.
     pub(super) async fn access(&self, source: &Source, config: &Value) -> Result<Access> {
         let pair = |mut secret: BTreeMap<String, String>, [one, other]: [&str; 2]| {
             secret.remove(one).zip(secret.remove(other))
@@ -173,7 +175,7 @@ impl Observer {
         }
     }
 
-    /// The entries that are text. There are none if the Secret is missing.
+    /// The entries of a Secret that are text. There are none if the Secret is missing.
     pub(super) async fn secret(&self, name: &str) -> Result<BTreeMap<String, String>> {
         let data = self
             .scope
@@ -187,7 +189,8 @@ impl Observer {
     }
 }
 
-/// Whether the Etcd is no more than what a trial for this StatefulSet has left.
+/// Whether the Etcd only belongs to a trial for this StatefulSet, and so may be deleted. An Etcd that has replicas or
+/// has formed a cluster may have data, and never counts.
 pub(super) fn is_trial(etcd: &Etcd, source: &Source) -> bool {
     let has_cluster = etcd
         .status

@@ -1,4 +1,17 @@
-//! What is in the way of a move, each with its remedy. Pure.
+//! Decides what prevents an adoption. Each obstacle comes with its remedy. Pure.
+//!
+//! # Invariants
+//!
+//! - An adoption begins only with a healthy cluster whose members all belong to the StatefulSet. The steps that follow
+//!   count on each voter.
+//! - The new members must be able to stand in for the old ones, with the same client port, kind of TLS, authentication,
+//!   tokens and minor version. Otherwise clients would be cut off when their Services are redirected.
+//!
+//! # Example
+//!
+//! StatefulSet `db` has three pods, but etcd also lists a fourth member that someone has forgotten to remove, and the
+//! user's file names no store. Both are reported at once: `NoStore`, and `UnknownMember` with the `etcdctl` command
+//! that removes the member. Nothing is changed until both are resolved.
 
 pub(super) mod leftovers;
 mod network;
@@ -62,7 +75,7 @@ impl Reason {
     }
 }
 
-/// What is in the way of the first step.
+/// All obstacles to beginning the adoption.
 pub(super) fn of_start(facts: &Facts) -> Vec<Obstacle> {
     let mut found = of_objects(facts);
     found.extend(of_settings(facts));
@@ -190,7 +203,8 @@ fn of_authentication(facts: &Facts) -> Vec<Obstacle> {
     found
 }
 
-/// What is wrong with the members, apart from the one that is `leaving`, and new ones that still join.
+/// The cluster's alarms, and what is wrong with its members. The member that is `leaving` isn't checked, and neither
+/// are those of an existing Etcd, which may still be joining.
 pub(super) fn of_cluster(facts: &Facts, cluster: &Cluster, leaving: Option<Side>) -> Vec<Obstacle> {
     let alarms = cluster.alarms.iter().map(|alarm| {
         Reason::Alarm.because(
@@ -236,6 +250,7 @@ fn of_member(facts: &Facts, cluster: &Cluster, member: &Member) -> Option<Obstac
     }
 }
 
+/// The old members must all run one minor version, from 3.5 on, and the tag of the Etcd's image must name the same.
 fn of_version(facts: &Facts, cluster: &Cluster) -> Option<Obstacle> {
     let numbers = |text: &str| -> Vec<u32> {
         let text = text
@@ -270,7 +285,8 @@ pub(super) fn of_clients(facts: &Facts) -> Vec<Obstacle> {
     found
 }
 
-/// A file changes no Etcd that exists: the user may have edited that since, and its members depend on it.
+/// An obstacle if the user's file differs from the existing Etcd. The file is never applied to that Etcd, because the
+/// user may have edited it since, and its members depend on its spec.
 pub(super) fn of_file(facts: &Facts) -> Option<Obstacle> {
     let ((fields, patch), name) = (file::differences(facts), facts.name());
     if fields.is_empty() || !facts.has_begun() {
@@ -286,7 +302,8 @@ pub(super) fn of_file(facts: &Facts) -> Option<Obstacle> {
     ))
 }
 
-/// The changes for clients that a flag has accepted, or that need none.
+/// Notices about the changes for clients that don't block the adoption, because a flag has accepted them or none is
+/// needed.
 pub(super) fn accepted(facts: &Facts) -> Vec<String> {
     let common_names = tls::common_names(facts).filter(|_| facts.wishes.accepts_common_names);
     let common_names = common_names.map(|obstacle| format!("After the move, {}.", obstacle.message));

@@ -21,7 +21,7 @@ pub(super) struct Destination<'a> {
     pub(super) port_name: Option<&'a str>,
 }
 
-/// The peers and the ports of one rule. Either is empty for all.
+/// The peers and the ports of one rule. An empty list matches everything.
 type Rule<'a> = (&'a [NetworkPolicyPeer], &'a [NetworkPolicyPort]);
 
 /// The names of the policies that keep a pod from the destination, if any do.
@@ -73,7 +73,8 @@ fn rules<'a>(spec: &'a NetworkPolicySpec, direction: &str) -> Vec<Rule<'a>> {
     }
 }
 
-/// Addresses and the labels of the namespace aren't known, and are taken to match.
+/// Whether a rule allows the connection. IP blocks and namespace selectors can't be evaluated here, and are taken to
+/// match.
 fn allows((peers, ports): Rule<'_>, other: &Labels, to: Destination<'_>) -> bool {
     let has_port = |port: &NetworkPolicyPort| {
         port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP")
@@ -92,7 +93,7 @@ fn allows((peers, ports): Rule<'_>, other: &Labels, to: Destination<'_>) -> bool
         && (ports.is_empty() || ports.iter().any(has_port))
 }
 
-/// No selector selects all pods, as in a policy.
+/// Whether a selector matches the labels. A missing selector matches all pods, as in a policy.
 pub(super) fn selects(selector: Option<&LabelSelector>, labels: &Labels) -> bool {
     selector.is_none_or(|selector| {
         Selector::try_from(selector.clone()).is_ok_and(|selector| selector.matches(labels))

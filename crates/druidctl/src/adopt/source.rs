@@ -33,7 +33,7 @@ pub(super) type Contents = BTreeMap<Holder, BTreeMap<String, String>>;
 #[derive(Debug, Clone)]
 pub(super) struct Source {
     pub(super) set: StatefulSet,
-    /// The same as the API server has it, with any fields that this druidctl doesn't know.
+    /// The StatefulSet as the API server has it, with any fields that this druidctl doesn't know.
     pub(super) manifest: Value,
     pub(super) spec: StatefulSetSpec,
     pub(super) name: String,
@@ -82,7 +82,7 @@ impl Source {
         })
     }
 
-    /// All that etcd's container refers to.
+    /// The Secrets and ConfigMaps that etcd's container refers to.
     pub(super) fn holders(&self) -> Vec<Holder> {
         let mounted = self.container.volume_mounts.iter().flatten();
         let mounted = mounted

@@ -1,7 +1,20 @@
-//! Tries the Etcd before the move: creates it without members, runs one pod like theirs, and deletes both.
+//! Tries the Etcd before the adoption: creates it without members, runs one pod like theirs, and deletes both.
 //!
-//! Only the etcd-controller knows the installation's policy, its images and what it makes of a Secret, and only a pod with the
-//! members' identity and network can tell whether they will reach the store. So the Etcd has the name that the real one will have.
+//! Only the etcd-controller knows the installation's policy, its images and what it makes of a Secret. Only a pod with
+//! the members' identity and network can tell whether they will reach the store. So the Etcd has the name that the real
+//! one will have.
+//!
+//! # Invariants
+//!
+//! - A trial changes nothing that outlasts it. What could only be tested by such a change is skipped, with a warning.
+//! - The clean-up never deletes an Etcd that may have data. The Etcd must have the trial's annotation, no replicas and
+//!   no cluster ID, and must be unchanged since that was checked.
+//!
+//! # Example
+//!
+//! Two users run the command for `db`. The second run deletes the trial's Etcd `db-main` as a leftover, and creates its
+//! own under the same name. The first run notices by the UID that its Etcd is gone, and fails. Its clean-up compares
+//! the UID too, and leaves the second run's Etcd alone.
 
 pub(super) mod account;
 pub(super) mod certificates;
@@ -41,10 +54,10 @@ use crate::{
     target::Target,
 };
 
-/// For the etcd-controller to apply or delete the Etcd, and for an issuer to sign its certificates.
+/// How long the etcd-controller may take to apply or delete the Etcd, and an issuer to sign its certificates.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_mins(1);
 /// An error counts once it has lasted this long. The controller may meet an object that is just being deleted.
-const ERROR_PATIENCE: Duration = Duration::from_secs(3);
+const ERROR_GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// The code of the error while cert-manager works.
 const CERTIFICATE_PENDING: &str = "CertificatePending";
 /// The exit code of a program that SIGINT has ended.
@@ -64,7 +77,7 @@ impl Findings {
         self.is_partial = true;
     }
 
-    /// The last line of a look that has found no obstacle.
+    /// The last line of the output if no obstacle was found.
     pub(super) fn summary(&self) -> &'static str {
         if self.is_partial {
             "Not everything was tried: see the lines with `!`. To move the cluster anyway, add --move."
@@ -81,7 +94,8 @@ pub(super) async fn run(observer: &Observer, facts: &Facts, findings: &mut Findi
         Ok(()) = ctrl_c() => None,
     };
     exit_at_interrupt();
-    // The Etcd of this name may be another look's by now. After an interrupt, the answer with the UID may be missing.
+    // The Etcd of this name may belong to another run by now, so the UID has to match. After an interrupt the UID may
+    // be unknown, because the answer to the creation hasn't arrived.
     let is_interrupted = result.is_none();
     let is_own = |etcd: &Etcd| {
         created
@@ -92,7 +106,8 @@ pub(super) async fn run(observer: &Observer, facts: &Facts, findings: &mut Findi
     result.unwrap_or_else(|| refuse("interrupted, and nothing was moved"))
 }
 
-/// Once tokio has caught SIGINT, the signal no longer ends the process. A thread sees it even while a question blocks this one.
+/// Makes SIGINT end the process again, which it no longer does once tokio has caught it. A thread of its own sees the
+/// signal even while a prompt blocks this one.
 fn exit_at_interrupt() {
     thread::spawn(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
@@ -124,7 +139,8 @@ async fn try_all(
     Box::pin(pod::run(&target, facts, class.needs_volume(), findings)).await
 }
 
-/// A node that has the image starts the trial's pod without its pull secret, so the pod proves nothing about that.
+/// Checks that the pull secrets exist. The trial's pod doesn't prove that, because a node that has the image needs
+/// none.
 async fn pull_secrets(scope: &Scope, facts: &Facts, findings: &mut Findings) -> Result<()> {
     for secret in &facts.etcd.spec.image_pull_secrets {
         if scope.get::<Secret>(&secret.name).await?.is_some() {
@@ -145,8 +161,8 @@ async fn pull_secrets(scope: &Scope, facts: &Facts, findings: &mut Findings) -> 
     Ok(())
 }
 
-/// The Etcd without members, and without what it would do to a store or to claims by itself. The copy of the old members'
-/// credentials doesn't exist yet.
+/// The manifest of the trial's Etcd. It has no members, no scheduled proofs and no policy that deletes claims. It
+/// doesn't need the copy of the old members' credentials, which doesn't exist yet.
 pub(super) fn manifest(facts: &Facts) -> Value {
     let (mut etcd, copy) = (facts.manifest.clone(), credentials::secret_name(&facts.source));
     let changes = json!({
@@ -188,7 +204,7 @@ async fn await_applied(scope: &Scope, name: &str, uid: &str) -> Result<Box<Etcd>
     let has_result = |etcd: &Etcd| is_applied(etcd) || has_failed(etcd);
     let etcd = await_state(scope, name, uid, CONTROLLER_TIMEOUT, has_result).await?;
     if has_failed(&etcd) {
-        return await_state(scope, name, uid, ERROR_PATIENCE, is_applied).await;
+        return await_state(scope, name, uid, ERROR_GRACE_PERIOD, is_applied).await;
     }
     Ok(etcd)
 }
@@ -202,11 +218,11 @@ async fn await_state(
     is_reached: fn(&Etcd) -> bool,
 ) -> Result<Box<Etcd>> {
     let reached = watch(scope, name, |etcd: Option<Etcd>| {
-        let own = etcd.as_ref().filter(|etcd| is_of_this_look(etcd, uid));
+        let own = etcd.as_ref().filter(|etcd| is_of_this_run(etcd, uid));
         Ok(own.is_none_or(is_reached).then_some(()))
     });
     timeout(limit, Box::pin(reached)).await.unwrap_or(Ok(()))?;
-    match scope.get(name).await?.filter(|etcd| is_of_this_look(etcd, uid)) {
+    match scope.get(name).await?.filter(|etcd| is_of_this_run(etcd, uid)) {
         Some(etcd) => Ok(Box::new(etcd)),
         None => refuse(format!(
             "Etcd {name} was deleted during its trial: does another `druidctl adopt` run?"
@@ -214,8 +230,9 @@ async fn await_state(
     }
 }
 
-/// Another look deletes the Etcd of this one, and creates its own under the same name.
-pub(super) fn is_of_this_look(etcd: &Etcd, uid: &str) -> bool {
+/// Whether the Etcd is the one that this run has created, and isn't being deleted. A concurrent run deletes it, and
+/// creates its own under the same name.
+pub(super) fn is_of_this_run(etcd: &Etcd, uid: &str) -> bool {
     has_uid(etcd, uid) && etcd.metadata.deletion_timestamp.is_none()
 }
 
@@ -236,7 +253,7 @@ fn has_failed(etcd: &Etcd) -> bool {
     errors.any(|error| error.code != CERTIFICATE_PENDING)
 }
 
-/// What the etcd-controller has against the Etcd.
+/// An obstacle if the etcd-controller hasn't applied the Etcd, or finds fault with its certificates.
 pub(super) fn refusal(etcd: &Etcd) -> Option<Obstacle> {
     let last = etcd
         .status

@@ -1,4 +1,5 @@
-//! What an earlier Etcd of the same name has left. A new one would take it over, and a trial would then stop or delete it. Pure.
+//! Finds the objects that an earlier Etcd of the same name has left. A new Etcd would become their owner, so a trial
+//! would stop or delete them. Pure.
 
 use api::{labels, names, v1alpha1::Etcd};
 use k8s_openapi::api::batch::v1::Job;
@@ -55,7 +56,8 @@ fn orphans<'a, K: Kind>(objects: impl IntoIterator<Item = &'a K>, etcd: &str) ->
         .collect()
 }
 
-/// The pod of a Job doesn't count: the Job may be a trial's, and no Etcd takes that pod over.
+/// Whether an object has the Etcd's labels, but doesn't belong to a trial. The pod of a Job doesn't count: the Job may
+/// be a trial's, and no Etcd becomes the owner of that pod.
 fn is_orphan<K: Kind>(object: &K, etcd: &str) -> bool {
     let has_labels = labels::of_etcd(etcd)
         .iter()
@@ -67,7 +69,8 @@ fn is_orphan<K: Kind>(object: &K, etcd: &str) -> bool {
     has_labels && !is_of_job && !is_of_trial(object, etcd)
 }
 
-/// While there is no real Etcd of this name, such an owner is a trial, or is gone and takes the object with it.
+/// Whether an Etcd of this name owns the object. While no real Etcd has the name, that owner is either a trial, or is
+/// gone, and the garbage collector deletes the object.
 pub(in crate::adopt) fn is_of_trial<K: Kind>(object: &K, etcd: &str) -> bool {
     let mut owners = object.owner_references().iter();
     owners.any(|owner| owner.kind == Etcd::kind(&()) && owner.name == etcd)

@@ -1,4 +1,4 @@
-//! What NetworkPolicies put in the way.
+//! Finds the NetworkPolicies that would cut members or clients off during an adoption.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::adopt::{
     policies::{Destination, blocking},
 };
 
-/// The ports of the two sides.
+/// The ports of the old and the new members.
 struct Ports<'a> {
     old_client: Destination<'a>,
     old_peer: Destination<'a>,

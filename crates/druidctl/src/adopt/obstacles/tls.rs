@@ -1,8 +1,9 @@
-//! What the settings of TLS put in the way. The trial tries the certificates themselves.
+//! Finds the TLS settings that prevent an adoption. The certificates themselves are tested by the trial.
 
 use super::{BY_SNAPSHOT, Obstacle, Reason};
 use crate::adopt::{clients, facts::Facts};
 
+/// Old and new members must agree on TLS, both for peers and for clients, and the old certificates must have a CA.
 pub(super) fn of_ports(facts: &Facts) -> Vec<Obstacle> {
     let (source, config) = (&facts.source, &facts.etcd.spec.etcd);
     let mut peer_urls = facts.old_members().flat_map(|(_, member)| &member.peer_urls);
@@ -24,20 +25,20 @@ pub(super) fn of_ports(facts: &Facts) -> Vec<Obstacle> {
         ),
     ];
     let mut found = Vec::new();
-    for (users, automatic, field, old, new) in ports {
-        if old && source.is_on(automatic) {
+    for (users, automatic, field, old_has_tls, new_has_tls) in ports {
+        if old_has_tls && source.is_on(automatic) {
             found.push(Reason::AutoTls.because(
                 format!(
                     "with {automatic}, the certificates for {users} have no CA that new members could trust"
                 ),
                 format!("Give the old members certificates of a CA, or {BY_SNAPSHOT}."),
             ));
-        } else if old && !new {
+        } else if old_has_tls && !new_has_tls {
             found.push(Reason::Tls.because(
                 format!("the old members serve {users} with TLS"),
                 format!("Set spec.etcd.{field} to Secrets or an issuer of the same CA: see docs/usage/adoption.md#tls."),
             ));
-        } else if new && !old && facts.cluster.is_ok() {
+        } else if new_has_tls && !old_has_tls && facts.cluster.is_ok() {
             found.push(Reason::Tls.because(
                 format!("the old members serve {users} without TLS"),
                 format!("Remove spec.etcd.{field}, and switch TLS on after the move."),
@@ -55,6 +56,7 @@ pub(super) fn of_ports(facts: &Facts) -> Vec<Obstacle> {
     found
 }
 
+/// The new members' certificate must be valid for each name of a Service or pod that the old one is valid for.
 pub(super) fn of_certificate(facts: &Facts) -> Option<Obstacle> {
     let tls = facts.etcd.spec.etcd.client_url_tls.as_ref()?;
     let certificate = facts.objects.server_certificate.as_deref().unwrap_or_default();
@@ -71,8 +73,10 @@ pub(super) fn of_certificate(facts: &Facts) -> Option<Obstacle> {
     })
 }
 
-/// Druid always sets `client-cert-auth`. With a `trusted-ca-file`, etcd asks for certificates either way, but only with that
-/// option does it look at their common names.
+/// An obstacle if the new members would accept the common name of a certificate as a login, and the old ones don't.
+///
+/// Druid always sets `client-cert-auth`. With a `trusted-ca-file`, etcd asks for certificates either way, but only with
+/// that option does it look at their common names.
 pub(super) fn common_names(facts: &Facts) -> Option<Obstacle> {
     let (source, cluster) = (&facts.source, facts.cluster.as_ref().ok()?);
     if !source.has_client_tls() || source.is_on("client-cert-auth") || !facts.has_authentication() {

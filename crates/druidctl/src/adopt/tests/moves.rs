@@ -1,4 +1,4 @@
-//! Whole moves, and what may happen in their middle.
+//! Whole adoptions, and what may happen in their middle.
 
 use api::{labels, quorum::majority};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! What clients will notice of a move.
+//! What clients will notice of an adoption.
 
 use serde_json::json;
 

@@ -245,9 +245,9 @@ fn a_look_acts_only_on_the_etcd_that_it_has_seen() {
     let mut etcd = json!({"metadata": {"uid": "own", "resourceVersion": "7"}, "spec": {"replicas": 0}});
     let preconditions = removal::unchanged(&typed::<api::v1alpha1::Etcd>(&etcd));
     assert_eq!(json!(preconditions), etcd["metadata"]);
-    assert!(trial::is_of_this_look(&typed(&etcd), "own") && !trial::is_of_this_look(&typed(&etcd), "other"));
+    assert!(trial::is_of_this_run(&typed(&etcd), "own") && !trial::is_of_this_run(&typed(&etcd), "other"));
     etcd["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-    assert!(!trial::is_of_this_look(&typed(&etcd), "own"));
+    assert!(!trial::is_of_this_run(&typed(&etcd), "own"));
 }
 
 #[test]

@@ -22,7 +22,8 @@ pub(in crate::adopt) enum Verdict {
     Works,
     /// Nothing shows yet that the class provisions volumes, so the trial's pod asks for one.
     Unproven,
-    /// With the cause. A claim might use up a prepared volume, or leave one behind, so the pod makes none.
+    /// The class isn't tried, for this cause. A claim might use up a prepared volume, or leave one behind, so the pod
+    /// makes none.
     Untried(String),
     Fails(String),
 }

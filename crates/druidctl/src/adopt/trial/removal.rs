@@ -50,7 +50,8 @@ pub(in crate::adopt) async fn clean_up(
     })
 }
 
-/// An Etcd that has changed since it was judged may have got members.
+/// Preconditions that delete only this version of the object. An Etcd that has changed since it was checked may have
+/// got members.
 pub(in crate::adopt) fn unchanged(object: &impl Resource) -> Preconditions {
     Preconditions {
         uid: object.uid(),
@@ -58,8 +59,8 @@ pub(in crate::adopt) fn unchanged(object: &impl Resource) -> Preconditions {
     }
 }
 
-/// Waits for the Etcd and its pod, which takes room that the members need. Kubernetes deletes the other children without
-/// holding the Etcd back, and the etcd-controller copes with those that the next Etcd still meets.
+/// Waits until the Etcd and its pod are gone, because the pod takes room that the members need. The other children
+/// aren't awaited: the etcd-controller copes with any that the next Etcd still meets.
 async fn finish(scope: &Scope, etcd: &Etcd) -> Result<()> {
     let selector = labels::selector(&labels::of_etcd(&etcd.name_any()));
     let mut pods: Vec<Pod> = scope.list(&selector).await?;
@@ -89,7 +90,8 @@ async fn finish(scope: &Scope, etcd: &Etcd) -> Result<()> {
     Ok(())
 }
 
-/// As long as a Certificate exists, cert-manager writes its Secret again, and then without an owner.
+/// Waits until the trial's Certificates are gone. As long as one exists, cert-manager writes its Secret again, and then
+/// without an owner.
 async fn await_certificates(scope: &Scope, etcd: &Etcd, selector: &str) -> Result<()> {
     let kind = GroupVersionKind::gvk("cert-manager.io", "v1", "Certificate");
     let certificates = scope.dynamic_api(&ApiResource::from_gvk(&kind));
