@@ -1,4 +1,4 @@
-//! Gathers what the caches hold of one Etcd. No request is made.
+//! Gathers the objects of one Etcd from the caches. No request is made.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -50,7 +50,7 @@ pub struct ObservedCluster {
 pub struct ObservedMember {
     pub name: String,
     pub ordinal: u32,
-    /// Made of the Lease if the member reports there: see [`api::member_record`].
+    /// The member's record. It is made of the Lease if the member reports there: see [`api::member_record`].
     pub etcd_member: Option<Arc<Guarded<EtcdMember>>>,
     pub lease: Option<Arc<Lease>>,
     /// When the heartbeat in the Lease came.

@@ -73,7 +73,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
         watch_changes::<Lease, Cache<_>, _>(context.watched(), managed(), readiness, {
             let (heartbeats, etcds) = (Arc::clone(&heartbeats), etcds.clone());
             move |lease| {
-                // The stream lacks those of members that are ready.
+                // Heartbeats are recorded here, because the stream leaves out those of members that are ready.
                 if let Ok(lease) = &lease.0 {
                     heartbeats.observe(lease, clock::now());
                 }
@@ -149,9 +149,9 @@ fn observed_by(
     })
 }
 
-/// The part of a member's Lease whose changes matter: what the member records there, and the heartbeats of members that
-/// aren't ready. Those of the others come every few seconds and change nothing. If they stop, the reconcile that is
-/// scheduled for their expiry finds it.
+/// The part of a member's Lease whose changes trigger a reconcile: the member's record, and its heartbeat unless the
+/// member is ready. The heartbeats of ready members come every few seconds and change nothing. If they stop, the
+/// reconcile that is scheduled for their expiry notices it.
 fn watched_part(lease: &Guarded<Lease>, etcds: &Store<Guarded<Etcd>>) -> impl PartialEq + use<> {
     let etcd = etcd_of(lease, labels::PART_OF).and_then(|etcd| etcds.get(&etcd));
     let is_expected = etcd.is_some_and(|etcd| is_ready(&etcd, &lease.name_any()));
@@ -285,7 +285,8 @@ fn time_left(time: Duration, begin: Timestamp, now: Timestamp) -> Option<Duratio
 }
 
 impl Custodian {
-    /// The end of a change is only reported for the newest Etcd: an outdated one may lack the error of a rollback.
+    /// Writes the status. `AllMembersUpdated` becomes True only under an optimistic lock, because a stale Etcd from the
+    /// cache may lack the error of a rollback.
     async fn write_status(
         &self,
         etcd: &Etcd,
@@ -308,7 +309,7 @@ impl Custodian {
         }
     }
 
-    /// Members of an Etcd that is being deleted stop because they have to.
+    /// Publishes the Events, unless the Etcd is being deleted: its members are expected to stop then.
     async fn publish_events(&self, etcd: &Etcd, transitions: Vec<Transition>) {
         if etcd.metadata.deletion_timestamp.is_some() {
             return;

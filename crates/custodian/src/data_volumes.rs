@@ -1,4 +1,16 @@
-//! `DataVolumesReady`: whether each member has its own volume, by its claim and by what its steward has found. Pure.
+//! Decides the condition `DataVolumesReady`: whether each member has its own, usable volume. Pure.
+//!
+//! # Invariants
+//!
+//! - What a member's record says wins over its claim. A claim is still `Bound` if its volume is another member's, or is
+//!   out of reach.
+//! - The condition stays True for what needs no repair yet, such as a resize in progress or a planned replacement.
+//! - The most urgent finding gives the reason, and the message names all findings.
+//!
+//! # Example
+//!
+//! `storageCapacity` is raised at 10:00. The claim of `main-0` grows at once, and that of `main-1` doesn't. The
+//! condition stays True and reports the resize. At 10:05 it becomes False, because the resize has stalled.
 
 use std::time::Duration;
 
@@ -69,7 +81,8 @@ impl Finding {
     }
 }
 
-/// Has the most urgent reason, and names all members whose volumes need attention.
+/// `DataVolumesReady`, with the reason of the most urgent finding. The message names all members whose volumes need
+/// attention.
 pub(crate) fn data_volumes_ready(
     cluster: &ObservedCluster,
     members: &[AssessedMember<'_>],
@@ -108,12 +121,13 @@ pub(crate) fn data_volumes_ready(
 /// The text leaves out the size of the database, which would change the status with each report.
 fn outgrown(member: &AssessedMember<'_>, spec: &EtcdSpec) -> Option<String> {
     let (claim, reported) = (member.observed.claim.as_ref()?.status.as_ref()?, member.reported?);
-    // A volume that can't even hold the log has a Warning of the etcd-controller, and is most likely larger than its claim says.
+    // A volume that is too small even for the WAL is skipped. The etcd-controller warns of it, and it is most likely
+    // larger than its claim says.
     let capacity =
         size(claim.capacity.as_ref()?.get("storage")?).filter(|bytes| *bytes > EtcdSpec::LOG_SIZE)?;
     let database = size(reported.db_size.as_ref()?)?;
     let in_use = size(reported.db_size_in_use.as_ref()?)?;
-    // A database exceeds a quota that was lowered, or that is 0 for etcd's own default.
+    // The database can be larger than the quota if that was lowered, or is 0 for etcd's own default.
     let limit = spec.etcd.quota().ok()?.max(database);
     let grown = |bytes: u64| bytes.saturating_add(bytes / 4).min(limit);
     (grown(database).saturating_add(grown(in_use)) > capacity - EtcdSpec::LOG_SIZE).then(|| {
@@ -127,7 +141,8 @@ fn outgrown(member: &AssessedMember<'_>, spec: &EtcdSpec) -> Option<String> {
     })
 }
 
-/// What the claim doesn't show: its volume is another member's, out of reach, or deleted on purpose.
+/// The finding from the member's record, which the claim's status doesn't show: the volume is another member's, is out
+/// of reach, or is being replaced on purpose.
 fn reported(member: &AssessedMember<'_>) -> Option<(Finding, String)> {
     let claim = member.observed.claim.as_ref();
     // The member is told to join again while its old claim still terminates.
@@ -152,6 +167,7 @@ fn reported(member: &AssessedMember<'_>) -> Option<(Finding, String)> {
     (!member.is_ready()).then(|| (Finding::Lost, format!("its volume has been lost since {since}")))
 }
 
+/// The finding from the claim's own status, if there is one.
 fn assess(claim: &PersistentVolumeClaim, now: Timestamp) -> Option<(Finding, String)> {
     let name = claim.name_any();
     let status = claim.status.as_ref();

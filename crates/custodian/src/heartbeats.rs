@@ -1,4 +1,5 @@
-//! When the heartbeats of the members came, by the clock of this process: those of the nodes may differ from it.
+//! Records when the members' heartbeats arrived. The times are by this process's clock, so that the skew of the nodes'
+//! clocks doesn't make a member look silent or alive.
 
 use std::{
     collections::HashMap,
@@ -12,7 +13,7 @@ use kube::runtime::reflector::ObjectRef;
 /// The newest heartbeats.
 #[derive(Debug)]
 pub struct Heartbeats {
-    /// By Lease.
+    /// The newest heartbeat in each Lease.
     newest: Mutex<HashMap<ObjectRef<Lease>, Heartbeat>>,
     watched_since: Mutex<Timestamp>,
 }
@@ -37,13 +38,13 @@ impl Heartbeats {
         *lock(&self.watched_since)
     }
 
-    /// To be called when the watch fails. Members can't reach the API server then either.
+    /// To be called when the watch fails. The API server may be down, and then members can't send heartbeats either.
     pub fn interrupted(&self, now: Timestamp) {
         *lock(&self.watched_since) = now;
     }
 
-    /// Records the heartbeat that a Lease contains. Returns when it came: the first one of a Lease may be older than the
-    /// watch, so that its own time has to do.
+    /// Records the heartbeat in a Lease, and returns when it arrived. The first heartbeat that is seen may be older
+    /// than the watch, so its `renewTime` has to stand in for its arrival.
     pub fn observe(&self, lease: &Lease, now: Timestamp) -> Option<Timestamp> {
         let renew_time = renew_time(lease)?;
         let mut newest = lock(&self.newest);

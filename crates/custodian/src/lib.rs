@@ -1,9 +1,9 @@
-//! The custodian reports the health of each etcd cluster in the Etcd's status, by what its members report,
-//! their heartbeats and their pods. It writes nothing else.
+//! The custodian reports the health of each etcd cluster in the Etcd's status. It derives that from the members'
+//! records, their heartbeats and their pods, and writes nothing but the status and Events.
 //!
-//! `cluster` gathers the objects of an Etcd from the caches. `report` builds the status: `member` assesses
-//! each member, `ready`, `health` and `backup` the conditions. `transitions` builds the Events for what has changed,
-//! and `announced` holds back the Warnings about planned stops.
+//! `cluster` gathers the objects of an Etcd from the caches. `report` builds the status: `member` assesses each member,
+//! and `ready`, `health` and `backup` decide the main conditions. `transitions` builds the Events for what has changed,
+//! and `announced` defers the Warnings about planned stops.
 
 mod announced;
 pub mod backup;

@@ -1,4 +1,18 @@
-//! Whether a new Etcd has got its data from where its spec says. The answer is final once it is given. Pure.
+//! Decides whether a new Etcd has got its data from where its spec says: a cluster to join, or backups. Pure.
+//!
+//! # Invariants
+//!
+//! - Success needs the members' own record of the join or the restore. That they serve isn't enough, because they may
+//!   have started on data that their volumes already had.
+//! - Success is final. A later outage, or a member that gets its data in another way, doesn't undo it.
+//! - An old member stays in `status.bootstrapWithExistingCluster` as long as it may vote. The etcd-controller only
+//!   removes members that are listed there.
+//!
+//! # Example
+//!
+//! `main` is created with `restoreFrom`, but finds the volumes of an earlier Etcd of that name. Its members serve that
+//! data, and none records a restore. `RestoredFromSource` is False, so the user doesn't take the data for that of the
+//! backups.
 
 use api::{
     capability::Capability,
@@ -23,7 +37,8 @@ pub(crate) fn joined(
     now: Timestamp,
 ) -> Option<BootstrapWithExistingClusterStatus> {
     if let Some(joined) = &previous.bootstrap_with_existing_cluster {
-        // A member that has left may join again later, in a move back, and must not be removed then.
+        // An old member is dropped from the list once it has left. It may join again later, if the cluster is given
+        // back, and must not be removed then.
         let mut joined = joined.clone();
         joined
             .members
@@ -43,7 +58,8 @@ pub(crate) fn joined(
     })
 }
 
-/// False only if all members serve, and none of them sees a foreign voter of this name.
+/// Whether the old member of this name may still vote. False only if all members serve, all their stewards record
+/// foreign voters, and none has recorded this one.
 fn may_vote(cluster: &ObservedCluster, members: &[AssessedMember<'_>], name: &str) -> bool {
     let may_see = |status: &EtcdMemberStatus| {
         !status.reports(Capability::RecordForeignVoters)

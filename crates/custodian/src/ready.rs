@@ -1,4 +1,19 @@
-//! `Ready`: whether clients are served, and why not. Pure.
+//! Decides the condition `Ready`: whether clients are served, and if not, why. Pure.
+//!
+//! # Invariants
+//!
+//! - `Ready` is True only if a quorum is known to serve, and the client Service leads to a member. If the quorum
+//!   depends on members whose reports are stale, it is at best Unknown.
+//! - A steward that is down doesn't cost the quorum. Its etcd still votes, as the kubelet's probe shows.
+//! - The reason `QuorumLost` leads users to a recovery, which can lose writes. So a cluster that is being stopped gets
+//!   another reason. So does one that is starting or has a correctable fault, unless too many members have lost their
+//!   data.
+//!
+//! # Example
+//!
+//! `main` has served with three members. Two pods are replaced and can't pull their image. `Ready` is False with the
+//! reason `ImageNotPulled`, because both members vote again once the image is corrected. If the two had lost their data
+//! instead, the reason would be `QuorumLost`: they can't rejoin without a quorum.
 
 use api::{
     conditions::{member_fault, member_summary, no_alarms, ready, shared},
@@ -15,7 +30,8 @@ use crate::{
     member::AssessedMember,
 };
 
-/// Reasons of `Ready` that follow a quorum. A cluster that forms or wakes up has none of them.
+/// The reasons of `Ready` which imply that the cluster has had a quorum. A cluster that forms or wakes up has none of
+/// them.
 const AFTER_QUORUM: [&str; 6] = [
     ready::QUORATE,
     ready::QUORUM_LOST,
@@ -24,7 +40,8 @@ const AFTER_QUORUM: [&str; 6] = [
     ready::NO_ENDPOINTS,
     shared::UNDECODABLE,
 ];
-/// Faults after whose correction the members vote again. A recovery would only cost data.
+/// Faults that leave the data intact, so that the members vote again once they are corrected. A recovery would only
+/// lose data.
 const CORRECTABLE: [&str; 5] = [
     member_fault::POD_NOT_CREATED,
     member_fault::IMAGE_NOT_PULLED,
@@ -33,7 +50,7 @@ const CORRECTABLE: [&str; 5] = [
     member_fault::ETCD_FAILING,
 ];
 
-/// `previous` is the status that was reported last.
+/// Decides `Ready`. `previous` is the status that was reported last.
 pub(crate) fn assess(
     cluster: &ObservedCluster,
     members: &[AssessedMember<'_>],
@@ -53,7 +70,8 @@ pub(crate) fn assess(
     }
     let serving = members.iter().filter(|member| serves(member)).count();
     let voters = match voters(cluster, members) {
-        // One of two voters only serves with the other's vote, which a promoted learner gives before its pod is ready.
+        // A promoted learner votes before its pod is ready. If one of two voters serves, it must have the other's vote,
+        // so the quorum isn't lost.
         2 if serving == 1 && members.iter().any(is_unready_follower) => 1,
         all => all,
     };
@@ -76,7 +94,8 @@ pub(crate) fn assess(
     }
 }
 
-/// Whether the client Service leads to the member. It ignores the readiness of pods if only their stewards are down.
+/// Whether the client Service leads to the member. The Service ignores the readiness of pods if only their stewards are
+/// down, so etcd's own probe is enough.
 fn is_endpoint(member: &ObservedMember) -> bool {
     member.passes_probe()
         || member
@@ -117,7 +136,8 @@ fn may_serve(member: &AssessedMember<'_>) -> bool {
     member.status != MemberStatus::NotReady || (lacks_steward && member.observed.passes_probe())
 }
 
-/// `QuorumLost` leads people to a recovery, so a cause that needs none takes its place.
+/// The reason for a missing quorum. `QuorumLost` leads users to a recovery, so a cause that needs none is named
+/// instead.
 fn why_no_quorum<'a>(
     cluster: &'a ObservedCluster,
     members: &[AssessedMember<'_>],
@@ -135,10 +155,11 @@ fn why_no_quorum<'a>(
         .iter()
         .filter(|member| !member.joins_as_learner() && MemberData::by_reason(&member.reason).has_lost_vote())
         .count();
+    // The members that still have their data are too few for a quorum, so no correction of another fault would help.
     if without_data > voters.saturating_sub(majority(voters)) {
         return ready::QUORUM_LOST;
     }
-    // With this alarm, all members fail their probes, although they vote.
+    // With the alarm CORRUPT, all members fail their probes, although they vote.
     let reported = || members.iter().filter_map(|member| member.reported);
     if reported().any(|status| status.alarms.contains(&Alarm::Corrupt))
         || api::v1alpha1::EtcdMemberStatus::unreported_alarms(reported()).contains(&&Alarm::Corrupt)
@@ -147,7 +168,8 @@ fn why_no_quorum<'a>(
     }
     match cluster.member_fault() {
         Some(fault) if !had_quorum(previous) || CORRECTABLE.contains(&fault.code.as_str()) => &fault.code,
-        // After a correction, members without a fault are starting.
+        // The quorum is lost after any other fault, or if the last report shows that the cluster had a quorum.
+        // Otherwise the members are still starting, for the first time or after a fault was corrected.
         fault if fault.is_some() || last_ready(previous).is_none_or(follows_quorum) => ready::QUORUM_LOST,
         _ => cluster
             .reconcile_error()
@@ -163,6 +185,7 @@ fn last_ready(previous: &EtcdStatus) -> Option<&Condition> {
     find_condition(&previous.conditions, ready::TYPE)
 }
 
+/// `hadQuorum` of the last report.
 fn had_quorum(previous: &EtcdStatus) -> bool {
     previous
         .had_quorum

@@ -1,4 +1,4 @@
-//! `MembersSpread`: whether the quorum survives the loss of any node. Pure.
+//! Decides the condition `MembersSpread`: whether a majority of the members shares a node. Pure.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use api::{
 
 use crate::cluster::{ObservedCluster, ObservedMember};
 
-/// `None` for a single member. `previous` stays while the result depends on pods without a node, as in each rollout.
+/// `MembersSpread`, or `None` for a single member. While the result depends on pods that have no node yet, `previous`
+/// stays, so that the condition doesn't flap in each rollout.
 pub(crate) fn members_spread(cluster: &ObservedCluster, previous: Option<&Condition>) -> Option<Condition> {
     let total = cluster.members.len();
     if total < 2 {

@@ -42,8 +42,8 @@ impl Transition {
     }
 }
 
-/// The changes from `before` to `after`. `last_leader` is the newest leader up to `before`, which itself may
-/// have none.
+/// The changes from `before` to `after`. `last_leader` is the last leader that was known, because `before` has none
+/// during an election.
 pub fn between(before: &EtcdStatus, after: &EtcdStatus, last_leader: Option<&str>) -> Vec<Transition> {
     let is_hibernated = is_hibernated(after);
     let members = after.members.iter().filter_map(|member| {
