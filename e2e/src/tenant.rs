@@ -21,7 +21,11 @@ use kube::{
 use serde_json::{Value, json};
 use testkit::eventually::eventually;
 
-use crate::{TestNamespace, namespace::{etcd, has_error}, tasks::{snapshot, task}};
+use crate::{
+    TestNamespace,
+    namespace::{etcd, has_error},
+    tasks::{snapshot, task},
+};
 
 /// The class of the installation for tenants.
 pub const TENANTS: &str = "tenants";

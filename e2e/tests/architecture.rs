@@ -49,10 +49,8 @@ fn programs_are_listed_as_such() {
         .map(|(name, _)| name)
         .filter(|name| !for_tests.contains_key(name))
         .collect();
-    assert_eq!(
-        with_main,
-        Vec::from_iter(documented(CRATES, "programs").into_keys())
-    );
+    let listed: Vec<_> = documented(CRATES, "programs").into_keys().collect();
+    assert_eq!(with_main, listed);
 }
 
 #[test]

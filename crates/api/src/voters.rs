@@ -73,7 +73,7 @@ pub fn command_to_ignore(etcd: &Etcd) -> String {
 
 /// Why a rewind or a recovery must not form a new cluster, as a message for the user. `None` if no foreign voter is in
 /// the way. `statuses` are those of the Etcd's members.
-pub fn objection_to_new_cluster<'a>(
+pub fn reason_to_refuse_new_cluster<'a>(
     etcd: &Etcd,
     statuses: impl IntoIterator<Item = &'a EtcdMemberStatus>,
 ) -> Option<String> {
@@ -127,13 +127,13 @@ mod tests {
         let statuses: Vec<EtcdMemberStatus> = serde_json::from_value(statuses).unwrap();
         let mut etcd = Etcd::new("old", EtcdSpec::default());
         assert!(
-            objection_to_new_cluster(&etcd, &statuses[..1])
+            reason_to_refuse_new_cluster(&etcd, &statuses[..1])
                 .unwrap()
                 .contains("new-0")
         );
-        assert_eq!(objection_to_new_cluster(&etcd, &statuses), None);
+        assert_eq!(reason_to_refuse_new_cluster(&etcd, &statuses), None);
         etcd.annotations_mut()
             .insert(IGNORE_FOREIGN_VOTERS.to_owned(), "true".to_owned());
-        assert_eq!(objection_to_new_cluster(&etcd, &statuses[..1]), None);
+        assert_eq!(reason_to_refuse_new_cluster(&etcd, &statuses[..1]), None);
     }
 }

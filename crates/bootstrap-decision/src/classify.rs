@@ -62,7 +62,7 @@ pub struct Verdict {
     /// The running cluster that the decision is about.
     pub cluster: Option<ClusterView>,
     /// Whether the member waits so that members with newer data elect the first leader. The steward limits this wait:
-    /// see [`crate::facts::OwnMember::has_yielded`].
+    /// see [`crate::facts::OwnMember::yield_timed_out`].
     pub yields_election: bool,
     /// Details for users, about everything that isn't as it should be.
     pub notes: Vec<String>,

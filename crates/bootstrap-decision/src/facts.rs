@@ -29,7 +29,7 @@ pub struct Facts {
     /// Whether the store has any backups.
     pub has_backups: Option<Result<bool, String>>,
     /// Which clusters have stored backups, and up to which revision.
-    pub history: Option<Result<StoredHistory, String>>,
+    pub timelines: Option<Result<StoredTimelines, String>>,
     /// The records of all members, and the reports of the other members.
     pub members: Option<Members>,
     /// One view from each other wanted member whose etcd has answered with a quorum.
@@ -47,7 +47,7 @@ pub struct Facts {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Question {
     HasBackups,
-    History,
+    Timelines,
     Members,
     /// Asks the etcds of the other wanted members.
     Running {
@@ -83,13 +83,13 @@ pub struct OwnMember {
     /// Whether the steward's own status shows an earlier bootstrap. See also [`Records::bootstrapped_before`].
     pub bootstrapped_before: bool,
     /// Whether the API server has confirmed that this member's `EtcdMember` names no cluster.
-    pub lacks_record: bool,
+    pub record_lacks_cluster: bool,
     /// The foreign voters that this member's etcd has listed last. The `EtcdMember` may not have them yet.
     pub foreign_voters: Vec<ForeignVoter>,
     /// How often in a row etcd has just panicked.
     pub panics: u32,
     /// Whether this member has waited long enough for members with newer data to elect the first leader.
-    pub has_yielded: bool,
+    pub yield_timed_out: bool,
 }
 
 /// What the steward has found on its own volume: the data directory, and the record in `identity.json`.
@@ -146,7 +146,7 @@ impl Data {
 
 /// What the manifests in the store say about the timelines there.
 #[derive(Debug, Clone, Default)]
-pub struct StoredHistory {
+pub struct StoredTimelines {
     /// One entry for each cluster that has stored snapshots.
     pub clusters: Vec<Origin>,
     /// The highest revision among the snapshots that a restore chooses from.
@@ -240,8 +240,8 @@ impl Facts {
         self.members.as_ref().ok_or(Question::Members)
     }
 
-    pub(crate) fn timelines(&self) -> NeedsInput<&Result<StoredHistory, String>> {
-        self.history.as_ref().ok_or(Question::History)
+    pub(crate) fn timelines(&self) -> NeedsInput<&Result<StoredTimelines, String>> {
+        self.timelines.as_ref().ok_or(Question::Timelines)
     }
 
     pub(crate) fn running(&self, is_needed: bool) -> NeedsInput<&[ClusterView]> {
@@ -273,7 +273,7 @@ impl Facts {
             ..
         } = &self.volume;
         data.intact().is_some_and(|data_dir| !data_dir.has_only_founders)
-            && (self.member.lacks_record || *recorded_cluster != data.cluster())
+            && (self.member.record_lacks_cluster || *recorded_cluster != data.cluster())
     }
 
     /// The foreign voters that this member has seen, and those in the records, if these were read.
@@ -307,7 +307,7 @@ impl Facts {
                 .cluster()
                 .map(|cluster| Lineage::of(&cluster, [])),
         );
-        if let Some(Ok(timelines)) = &self.history {
+        if let Some(Ok(timelines)) = &self.timelines {
             // An Etcd of another name isn't replaced by a restore of its backups.
             let is_own = |origin: &&Origin| origin.etcd.as_ref() == Some(&self.member.etcd);
             lineages.extend(

@@ -50,13 +50,13 @@ struct Key {
 /// The deferred Warnings of one Etcd, with their deadlines. `None` until the first review after the custodian has
 /// started.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HeldWarnings(Option<BTreeMap<Key, Timestamp>>);
+pub(crate) struct DeferredWarnings(Option<BTreeMap<Key, Timestamp>>);
 
-impl HeldWarnings {
+impl DeferredWarnings {
     /// Turns the Warnings in `events` that are about an announced stop into Normal Events, and adds the deferred
     /// Warnings that are due. Returns the Warnings that are deferred from now on.
     pub(crate) fn review(&self, change: Change<'_>, events: &mut Vec<Transition>) -> Self {
-        let mut held = BTreeMap::new();
+        let mut deferred = BTreeMap::new();
         let has_fault = change.cluster.member_fault().is_some();
         // Members come first, because the quorum and the backups depend on them.
         for (warning, since) in transitions::outages(change.after) {
@@ -64,7 +64,7 @@ impl HeldWarnings {
                 reason: warning.reason,
                 member: warning.member.clone(),
             };
-            let announced = || change.timeout(&warning, since, &held);
+            let announced = || change.timeout(&warning, since, &deferred);
             let new = events
                 .iter_mut()
                 .find(|event| event.is_warning && event.reason == key.reason && event.member == key.member);
@@ -84,13 +84,13 @@ impl HeldWarnings {
                         event.is_warning = false;
                         event.note = format!("as part of a planned change, {}", event.note);
                     }
-                    held.insert(key, deadline);
+                    deferred.insert(key, deadline);
                 }
                 (Some(_), None) => events.push(warning),
                 _ => {}
             }
         }
-        Self(Some(held))
+        Self(Some(deferred))
     }
 
     /// When the next Warning is due.
@@ -115,7 +115,7 @@ impl Change<'_> {
         self,
         warning: &Transition,
         since: Timestamp,
-        held: &BTreeMap<Key, Timestamp>,
+        deferred: &BTreeMap<Key, Timestamp>,
     ) -> Option<Duration> {
         let members = &self.after.members;
         let of_any_member = || {
@@ -125,7 +125,7 @@ impl Change<'_> {
             timeouts.max()
         };
         let is_deferred = |member: &EtcdMemberSummary| {
-            held.contains_key(&Key {
+            deferred.contains_key(&Key {
                 reason: event::MEMBER_NOT_READY,
                 member: Some(member.name.clone()),
             })

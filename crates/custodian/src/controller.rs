@@ -40,7 +40,7 @@ use operator::{
 use service::{Reason, backoff, clock};
 
 use crate::{
-    announced::{self, HeldWarnings},
+    announced::{self, DeferredWarnings},
     cluster::{Caches, trim_pod, trim_stateful_set},
     config::Config,
     heartbeats::Heartbeats,
@@ -194,7 +194,7 @@ struct LastReport {
     status: EtcdStatus,
     /// The newest leader; kept while there is none.
     leader: Option<String>,
-    held: HeldWarnings,
+    deferred: DeferredWarnings,
 }
 
 struct Custodian {
@@ -245,9 +245,9 @@ impl Reconciler for Custodian {
             after: &status,
             now: clock::now(),
         };
-        let held = last.held.review(change, &mut events);
-        let valid_until = valid_until.into_iter().chain(held.deadline()).min();
-        self.remember(&etcd, &last, &status, held);
+        let deferred = last.deferred.review(change, &mut events);
+        let valid_until = valid_until.into_iter().chain(deferred.deadline()).min();
+        self.remember(&etcd, &last, &status, deferred);
         self.publish_events(&etcd, events).await;
         Ok(valid_until.map_or_else(Action::await_change, |time| {
             Action::requeue(backoff::until(time).saturating_add(EXPIRY_DELAY))
@@ -334,14 +334,14 @@ impl Custodian {
             LastReport {
                 leader: report::leader(&status).map(str::to_owned),
                 status,
-                held: HeldWarnings::default(),
+                deferred: DeferredWarnings::default(),
             }
         })
     }
 
-    fn remember(&self, etcd: &Etcd, last: &LastReport, status: &EtcdStatus, held: HeldWarnings) {
+    fn remember(&self, etcd: &Etcd, last: &LastReport, status: &EtcdStatus, deferred: DeferredWarnings) {
         let report = LastReport {
-            held,
+            deferred,
             status: status.clone(),
             leader: report::leader(status)
                 .map(str::to_owned)

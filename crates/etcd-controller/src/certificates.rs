@@ -42,7 +42,7 @@ use crate::{
         context::StepContext,
         read::dereference::{Referenced, dereference},
     },
-    observe::{Mandate, Observed},
+    observe::{Observed, ReconcileMode},
     validate::{
         policy::allows_certificates,
         tls::{material::tls_material, renewal},
@@ -71,7 +71,7 @@ pub(crate) struct Faults {
 
 pub(crate) async fn certificates(ctx: StepContext<'_>, seen: &Observed<'_>) -> (Certificates, Faults) {
     let (mut found, mut faults) = (Certificates::default(), Faults::default());
-    let (applies, renews) = (matches!(seen.mandate, Mandate::Apply(_)), can_renew(ctx, seen));
+    let (applies, renews) = (matches!(seen.mode, ReconcileMode::Apply(_)), can_renew(ctx, seen));
     if !applies && !renews {
         return (found, faults);
     }
@@ -79,7 +79,7 @@ pub(crate) async fn certificates(ctx: StepContext<'_>, seen: &Observed<'_>) -> (
     let extended = client_service.and_then(|service| with_load_balancer_names(seen.etcd, service));
     let etcd = extended.as_deref().unwrap_or(seen.etcd);
     // Certificates are requested before the Secrets are read, because cert-manager may be about to replace those.
-    if !matches!(seen.mandate, Mandate::Refused(_)) {
+    if !matches!(seen.mode, ReconcileMode::Refused(_)) {
         faults.issuer = request_certificates(ctx.operator, etcd).await.err();
         found.awaits_issuer = faults.issuer.is_some();
     }

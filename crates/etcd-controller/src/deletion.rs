@@ -43,7 +43,7 @@ use crate::{
         context::StepContext,
         diagnose::{Diagnosis, diagnose},
         read::{backup_secrets::read_backup_secrets, dereference::is_recorded, pods::list_pods},
-        write::{claims::delete_all_claims, held_secrets::release_secrets},
+        write::{claims::delete_all_claims, protected_secrets::release_secrets},
     },
     report::{status::ReconcileOutcome, write_status},
 };

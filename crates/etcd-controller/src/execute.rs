@@ -58,10 +58,10 @@ use crate::{
         context::StepContext,
         write::{
             claims::mark_claim,
-            held_secrets::{self, hold_secrets},
+            protected_secrets::{self, protect_secrets},
         },
     },
-    observe::{Mandate, Observed},
+    observe::{Observed, ReconcileMode},
     plan::{Action, Plan, members},
     target::Target,
 };
@@ -124,7 +124,7 @@ impl Executor {
         certificates: &Certificates,
         mut plan: Plan<'_>,
     ) -> Result<Executed, ReconcileError> {
-        let (etcd, is_watched) = (seen.etcd, matches!(seen.mandate, Mandate::Watch(_)));
+        let (etcd, is_watched) = (seen.etcd, matches!(seen.mode, ReconcileMode::Watch(_)));
         let (mut changes, mut progress, mut regrant) = (Changes::default(), Progress::Done, None);
         seen.takeover.publish(ctx, etcd).await?;
         // A cluster that is only watched is etcd-druid's, so none of its objects may be written.
@@ -231,7 +231,7 @@ impl Executor {
                     None => Progress::Done,
                 },
             };
-            resize_must_wait |= action.holds_volumes(&progress);
+            resize_must_wait |= action.defers_resize(&progress);
             all = all.and(progress);
         }
         Ok(all)
@@ -251,7 +251,9 @@ impl Executor {
         }
         match &mut plan.target {
             Target::Keep(error) => error.take().map_or(Ok(Progress::Done), Err),
-            Target::Move(cluster, switch) => Box::pin(switch.apply(ctx, etcd, cluster, &plan.layout)).await,
+            Target::OperatorSwitch(cluster, switch) => {
+                Box::pin(switch.apply(ctx, etcd, cluster, &plan.layout)).await
+            }
             Target::Spec(cluster, _) => {
                 let peers = ctx.config.network_policy.as_ref();
                 let isolation = peers.map(|peers| network_policy(cluster, peers, &ctx.operator.namespace));
@@ -314,21 +316,21 @@ async fn update_finalizers(
     certificates: &Certificates,
 ) -> Result<(), ReconcileError> {
     let (etcd, protects) = (seen.etcd, ctx.config.protect_secrets);
-    let protects = match seen.mandate {
-        Mandate::Apply(_) => {
+    let protects = match seen.mode {
+        ReconcileMode::Apply(_) => {
             if let Some(referenced) = &certificates.referenced {
-                hold_secrets(ctx, etcd, Some(referenced), protects).await?;
+                protect_secrets(ctx, etcd, Some(referenced), protects).await?;
             }
             let added = finalizers::add(ctx.client(), etcd, finalizer::DRUID).await;
             let added = added.map_err(request_error("add the finalizer"))?;
             return added.map(drop).ok_or(ReconcileError::Gone);
         }
-        Mandate::Deferred if protects || !held_secrets::recorded(etcd).is_empty() => protects,
-        Mandate::Watch(_) => false,
-        Mandate::Deferred | Mandate::Refused(_) => return Ok(()),
+        ReconcileMode::Deferred if protects || !protected_secrets::recorded(etcd).is_empty() => protects,
+        ReconcileMode::Watch(_) => false,
+        ReconcileMode::Deferred | ReconcileMode::Refused(_) => return Ok(()),
     };
     // This failure is only logged, because it must not keep certificates from being renewed.
-    if let Err(error) = hold_secrets(ctx, etcd, None, protects).await {
+    if let Err(error) = protect_secrets(ctx, etcd, None, protects).await {
         let error = error_chain(&error);
         warn!(error, "failed to update the finalizers of the Secrets");
     }

@@ -73,7 +73,7 @@ pub async fn run_with(
     background.spawn(rotation.run());
     if let Some(to) = config.takeover.move_all_to {
         let limit = config.max_concurrent_rollouts;
-        background.spawn(takeover_fleet::move_all(
+        background.spawn(takeover_fleet::switch_all(
             context.clone(),
             caches.clone(),
             to,

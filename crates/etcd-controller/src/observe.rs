@@ -12,7 +12,7 @@
 //!
 //! # Example
 //!
-//! Automatic reconciles are off, as under Gardener, and a user edits `storageClass`. The spec is [`Mandate::Deferred`],
+//! Automatic reconciles are off, as under Gardener, and a user edits `storageClass`. The spec is [`ReconcileMode::Deferred`],
 //! and no claims are listed. When the annotation requests a reconcile, the spec is to be applied. Its generation is
 //! new, so the claims are listed, and `plan` can mark those of the old class.
 
@@ -34,7 +34,7 @@ use kube::ResourceExt as _;
 use operator::{policy::Refusal, reconcile::Guarded};
 use service::clock;
 
-use self::takeover::{Move, Stage};
+use self::takeover::{OperatorSwitch, Stage};
 use crate::{
     model::{
         cluster::{ClientEndpoints, MemberObjects, Storage},
@@ -56,9 +56,9 @@ use crate::{
 };
 
 /// What this reconcile may do with the spec, as users, the policy and etcd-druid allow it.
-pub(crate) enum Mandate {
+pub(crate) enum ReconcileMode {
     /// The spec is applied. During an operator switch, it is applied only as far as the pods of both operators allow.
-    Apply(Option<Box<Move>>),
+    Apply(Option<Box<OperatorSwitch>>),
     /// The installation's policy refuses the spec.
     Refused(Refusal),
     /// The spec is suspended, or waits for a request or for the end of a recovery.
@@ -73,7 +73,7 @@ pub(crate) struct Observed<'a> {
     pub(crate) etcd: &'a Etcd,
     /// Whether the cluster is Druid's, and no operator switch is under way.
     pub(crate) is_own: bool,
-    pub(crate) mandate: Mandate,
+    pub(crate) mode: ReconcileMode,
     pub(crate) takeover: takeover::Findings,
     pub(crate) set: Option<StatefulSet>,
     /// The members' ConfigMap, as it was last applied.
@@ -103,7 +103,7 @@ pub(crate) async fn observe<'a>(
     let mut seen = Observed {
         etcd,
         is_own: matches!(stage, Stage::Own),
-        mandate: mandate(ctx, etcd, stage),
+        mode: mode(ctx, etcd, stage),
         takeover,
         set: ctx.caches.stateful_set(etcd).as_deref().cloned(),
         config: ctx.caches.applied_config(etcd),
@@ -125,16 +125,16 @@ pub(crate) async fn observe<'a>(
     Ok(seen)
 }
 
-fn mandate(ctx: StepContext<'_>, etcd: &Etcd, stage: Stage) -> Mandate {
+fn mode(ctx: StepContext<'_>, etcd: &Etcd, stage: Stage) -> ReconcileMode {
     let switch = match stage {
-        Stage::Watched(pause) => return Mandate::Watch(pause),
+        Stage::Watched(pause) => return ReconcileMode::Watch(pause),
         Stage::Switching(switch) => Some(switch),
         Stage::Own if !is_suspended(etcd) && may_reconcile_spec(etcd, ctx.config.auto_reconcile) => None,
-        Stage::Own => return Mandate::Deferred,
+        Stage::Own => return ReconcileMode::Deferred,
     };
     match policy::check_spec(ctx.operator, &ctx.config.images, etcd, switch.is_some()) {
-        Ok(()) => Mandate::Apply(switch),
-        Err(refusal) => Mandate::Refused(refusal),
+        Ok(()) => ReconcileMode::Apply(switch),
+        Err(refusal) => ReconcileMode::Refused(refusal),
     }
 }
 
@@ -185,7 +185,7 @@ impl Observed<'_> {
         });
         let may_have_spare = wanted == 1 && self.members.len() > 1;
         let may_change = is_edited || differs(set.and_then(storage)) || may_differ || may_have_spare;
-        matches!(self.mandate, Mandate::Apply(None))
+        matches!(self.mode, ReconcileMode::Apply(None))
             && ((runs && may_change) || differs(set.and_then(applied_storage)))
     }
 

@@ -56,7 +56,7 @@ use crate::{
         },
         setup::{LastServed, Settings},
     },
-    observe::{Observed, takeover::Move},
+    observe::{Observed, takeover::OperatorSwitch},
     target::Target,
 };
 
@@ -93,7 +93,7 @@ pub(crate) enum Action {
     ChangeVersion(VersionChange),
     /// Forgets that the members have stored Raft snapshots, so that a later change of version takes its own.
     ForgetRaftSnapshots,
-    /// Brings the claims to the size in the spec, unless an earlier action [defers that](Self::holds_volumes).
+    /// Brings the claims to the size in the spec, unless an earlier action [defers that](Self::defers_resize).
     ResizeVolumes,
     /// Changes the mark on the claim of this ordinal.
     MarkClaim(u32, Option<Mark>),
@@ -106,7 +106,7 @@ impl Action {
     ///
     /// A blocked action defers nothing, and neither do most that wait for members: those members may be down because
     /// their volumes are full.
-    pub(crate) fn holds_volumes(&self, progress: &Progress) -> bool {
+    pub(crate) fn defers_resize(&self, progress: &Progress) -> bool {
         match progress {
             Progress::UnderWay(_) | Progress::Preparing(_) => true,
             Progress::WaitingForMembers(_) => matches!(self, Self::ChangeVersion(_)),
@@ -144,7 +144,7 @@ pub(crate) fn plan<'a>(seen: &Observed<'_>, certificates: &Certificates, target:
             Ok(planned) => (planned, Some(&cluster.tls)),
             Err(error) => return plan(seen, certificates, Target::Keep(Some(error.into()))),
         },
-        Target::Move(cluster, switch) => (
+        Target::OperatorSwitch(cluster, switch) => (
             (layout_during_switch(seen, cluster, switch), vec![]),
             Some(&cluster.tls),
         ),
@@ -245,7 +245,7 @@ fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster) -> ChosenSetup 
 }
 
 /// The layout during a takeover or a hand-back. The cluster keeps its members and volumes, whatever the spec wants.
-fn layout_during_switch(seen: &Observed<'_>, cluster: &ValidatedCluster, switch: &Move) -> Layout {
+fn layout_during_switch(seen: &Observed<'_>, cluster: &ValidatedCluster, switch: &OperatorSwitch) -> Layout {
     Layout {
         replicas: replicas(&switch.set),
         voters: replicas(&switch.set),

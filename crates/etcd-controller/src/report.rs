@@ -42,7 +42,7 @@ use crate::{
         diagnose::{Diagnosis, diagnose},
         setup::all_pods_have_template,
     },
-    observe::{Mandate, Observed, takeover::pinned_image},
+    observe::{Observed, ReconcileMode, takeover::pinned_image},
     validate::{
         policy,
         tls::{condition, renewal::reread_after},
@@ -65,11 +65,11 @@ pub(crate) async fn report(
     certificates: &Certificates,
     done: Executed,
 ) -> Result<Action, ReconcileError> {
-    if let Mandate::Watch(pause) = seen.mandate {
+    if let ReconcileMode::Watch(pause) = seen.mode {
         // The status is left alone, like the objects. `execute` has written the condition `TakenOver`.
         return Ok(Action::requeue(pause));
     }
-    let (etcd, is_due) = (seen.etcd, !matches!(seen.mandate, Mandate::Deferred));
+    let (etcd, is_due) = (seen.etcd, !matches!(seen.mode, ReconcileMode::Deferred));
     let (mut tls_status, mut has_tls_fault, mut reread) = (None, false, None);
     if let Some(referenced) = &certificates.referenced {
         let tls_ready = condition::assess(etcd, referenced, done.tls.as_ref());
@@ -139,7 +139,7 @@ fn outcome(
     done: &Executed,
     diagnosis: &Diagnosis,
 ) -> ReconcileOutcome {
-    let (etcd, is_due) = (seen.etcd, !matches!(seen.mandate, Mandate::Deferred));
+    let (etcd, is_due) = (seen.etcd, !matches!(seen.mode, ReconcileMode::Deferred));
     let blockage = done.rollout.blockage.clone();
     let mut outcome = match &done.result {
         Ok(_) if !is_due && may_roll_out(etcd) => return status::outcome_of_rollout(etcd, blockage),

@@ -23,8 +23,8 @@ use crate::{
     model::{cluster::ValidatedCluster, error::ReconcileError, operation::is_observed, progress::Progress},
     objects::context::StepContext,
     observe::{
-        Mandate, Observed,
-        takeover::{Move, pinned_image},
+        Observed, ReconcileMode,
+        takeover::{OperatorSwitch, pinned_image},
     },
     validate::{policy, validate},
 };
@@ -34,7 +34,7 @@ pub(crate) enum Target<'a> {
     /// The cluster follows its spec. The progress says whether cert-manager has failed to renew the certificates.
     Spec(Box<ValidatedCluster>, Progress),
     /// A takeover or a hand-back is under way, so the objects have to suit the pods of both operators.
-    Move(Box<ValidatedCluster>, &'a Move),
+    OperatorSwitch(Box<ValidatedCluster>, &'a OperatorSwitch),
     /// The objects stay as they are, except for certificates, the clients' endpoints and a hibernation. The error says
     /// why the spec can't be applied; without one, the spec isn't to be applied now.
     Keep(Option<ReconcileError>),
@@ -74,9 +74,9 @@ async fn wanted_target<'a>(
     seen: &'a Observed<'_>,
     tls: &Certificates,
 ) -> Result<Target<'a>, ReconcileError> {
-    let (switch, referenced) = match (&seen.mandate, &tls.referenced) {
-        (Mandate::Apply(switch), Some(referenced)) => (switch, referenced),
-        (Mandate::Refused(refusal), _) => return Err(refusal.clone().into()),
+    let (switch, referenced) = match (&seen.mode, &tls.referenced) {
+        (ReconcileMode::Apply(switch), Some(referenced)) => (switch, referenced),
+        (ReconcileMode::Refused(refusal), _) => return Err(refusal.clone().into()),
         _ => return Ok(Target::Keep(None)),
     };
     let etcd = seen.etcd;
@@ -100,7 +100,7 @@ async fn wanted_target<'a>(
     let defaults = pod_defaults(ctx.operator, ctx.caches, etcd, &cluster).await?;
     *cluster = cluster.on_platform(&ctx.operator.platform, defaults);
     Ok(match switch {
-        Some(switch) => Target::Move(cluster, switch),
+        Some(switch) => Target::OperatorSwitch(cluster, switch),
         None => Target::Spec(cluster, Progress::Done),
     })
 }

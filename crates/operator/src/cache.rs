@@ -90,7 +90,7 @@ pub fn watch_trimmed<K: Cacheable, S: Storage<K>>(
     readiness: &Readiness,
     trim: fn(&mut K),
 ) -> (S, impl Objects<K>) {
-    watch_news(apis, config, readiness, trim, |_, _| true)
+    watch_filtered(apis, config, readiness, trim, |_, _| true)
 }
 
 /// As [`watch`], but the stream contains an object only when it is new or deleted, or when the result of `matters`
@@ -101,7 +101,7 @@ pub fn watch_changes<K: Cacheable, S: Storage<K>, M: PartialEq>(
     readiness: &Readiness,
     matters: impl Fn(&Guarded<K>) -> M + Send + 'static,
 ) -> (S, impl Objects<K>) {
-    watch_news(
+    watch_filtered(
         apis,
         config,
         readiness,
@@ -117,7 +117,7 @@ pub fn watch_children<K: Cacheable, M: PartialEq>(
     readiness: &Readiness,
     matters: impl Fn(&Guarded<K>) -> M + Send + 'static,
 ) -> (Cache<K>, impl Objects<K>) {
-    watch_news(
+    watch_filtered(
         apis,
         managed(),
         readiness,
@@ -134,7 +134,7 @@ pub fn watch_classes(
         |etcd: &mut PartialObjectMeta<Etcd>| (etcd.metadata.annotations, etcd.metadata.labels) = (None, None);
     // Nobody reads this cache, so nothing waits for it.
     let (_, changes): (Cache<_>, _) =
-        watch_news(apis, everything(), &Readiness::default(), trim, |_, _| false);
+        watch_filtered(apis, everything(), &Readiness::default(), trim, |_, _| false);
     changes
 }
 
@@ -143,7 +143,7 @@ pub fn watch_classes(
 ///
 /// Readiness follows the event that ends the first listing. `Store::wait_until_ready` wouldn't do, because it wakes
 /// only one of its waiters, and kube's controller waits for it too.
-pub fn watch_news<K: Cacheable, S: Storage<K>, F>(
+pub fn watch_filtered<K: Cacheable, S: Storage<K>, F>(
     apis: Vec<Api<Guarded<K>>>,
     config: watcher::Config,
     readiness: &Readiness,

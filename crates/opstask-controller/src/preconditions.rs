@@ -93,7 +93,7 @@ pub(crate) fn backup_store(etcd: &Etcd) -> Result<&StoreSpec, TaskError> {
 /// A recovery or a rewind can't stop such voters. They could go on serving beside the new cluster: a split brain.
 pub(crate) fn has_only_own_members(context: &TaskContext, etcd: &Etcd) -> Result<(), TaskError> {
     let statuses = context.members.iter().filter_map(|member| member.status.as_ref());
-    match api::voters::objection_to_new_cluster(etcd, statuses) {
+    match api::voters::reason_to_refuse_new_cluster(etcd, statuses) {
         Some(message) => Err(TaskError::permanent(NOT_READY_CODE, "InExistingCluster", message)),
         None => Ok(()),
     }

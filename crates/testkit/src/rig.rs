@@ -15,7 +15,10 @@ use etcd_client::{Client, CompactionOptions};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-use crate::{eventually::eventually_within, kube_api::KubeApi, kube_objects::NAMESPACE, machine::write_kubeconfig, member::Member};
+use crate::{
+    eventually::eventually_within, kube_api::KubeApi, kube_objects::NAMESPACE, machine::write_kubeconfig,
+    member::Member,
+};
 
 /// The file in the rig's folder that leads to its own API server.
 const OWN_KUBECONFIG: &str = "own.kubeconfig";

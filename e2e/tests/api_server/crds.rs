@@ -2,7 +2,12 @@
 
 use anyhow::{Context as _, Result, ensure};
 use api::{crd::foreign::WITNESS, v1alpha1::Etcd};
-use e2e::{TestNamespace, api_server::install_crds, installation::ControlPlane, namespace::{etcd, observed}};
+use e2e::{
+    TestNamespace,
+    api_server::install_crds,
+    installation::ControlPlane,
+    namespace::{etcd, observed},
+};
 use k8s_openapi::{
     api::core::v1::ConfigMap, apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
 };

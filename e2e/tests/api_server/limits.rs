@@ -2,7 +2,12 @@
 
 use anyhow::{Context as _, Result, ensure};
 use api::v1alpha1::{Etcd, EtcdOpsTask};
-use e2e::{TestNamespace, installation::ControlPlane, namespace::etcd, tasks::{snapshot, task}};
+use e2e::{
+    TestNamespace,
+    installation::ControlPlane,
+    namespace::etcd,
+    tasks::{snapshot, task},
+};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};

@@ -4,7 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
 use api::v1alpha1::{Etcd, EtcdCopyBackupsTask, EtcdOpsTask};
-use e2e::{TestNamespace, controllers::CONTROLLERS, installation::ControlPlane, namespace::{etcd, observed}};
+use e2e::{
+    TestNamespace,
+    controllers::CONTROLLERS,
+    installation::ControlPlane,
+    namespace::{etcd, observed},
+};
 use futures::future::try_join_all;
 use k8s_openapi::api::{authorization::v1::SubjectAccessReview, batch::v1::Job};
 use kube::{Api, Client, api::PostParams};

@@ -7,7 +7,13 @@ use api::{
     labels::CLASS,
     v1alpha1::{Etcd, EtcdOpsTask},
 };
-use e2e::{TestNamespace, installation::ControlPlane, namespace::observed, tasks::task, tenant::{TENANTS, Tenant, ordinary_etcd}};
+use e2e::{
+    TestNamespace,
+    installation::ControlPlane,
+    namespace::observed,
+    tasks::task,
+    tenant::{TENANTS, Tenant, ordinary_etcd},
+};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Secret};
 use serde_json::json;
 use testkit::eventually::eventually;

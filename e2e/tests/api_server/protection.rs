@@ -5,7 +5,11 @@ use api::{
     labels::annotation::{DISABLE_PROTECTION, RECOVERY, SUSPEND_SPEC_RECONCILE},
     v1alpha1::Etcd,
 };
-use e2e::{TestNamespace, installation::ControlPlane, namespace::{etcd, observed}};
+use e2e::{
+    TestNamespace,
+    installation::ControlPlane,
+    namespace::{etcd, observed},
+};
 use k8s_openapi::api::core::v1::{Secret, Service};
 use kube::ResourceExt as _;
 use serde_json::json;

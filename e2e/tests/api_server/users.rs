@@ -5,7 +5,13 @@ use api::{
     capability::Capability,
     v1alpha1::{Etcd, EtcdMember, EtcdUser},
 };
-use e2e::{TestNamespace, api_server::run, namespace::{etcd, observed}, tls::value, users::user};
+use e2e::{
+    TestNamespace,
+    api_server::run,
+    namespace::{etcd, observed},
+    tls::value,
+    users::user,
+};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{DeleteParams, Patch, PatchParams};
 use serde_json::{Value, json};

@@ -24,11 +24,8 @@ use kube::{
     api::{DeleteParams, ListParams},
 };
 use serde_json::json;
-use tokio::{
-    task::JoinHandle,
-    time::sleep,
-};
 use testkit::eventually::eventually_within;
+use tokio::{task::JoinHandle, time::sleep};
 
 use crate::{
     ETCD,

@@ -9,7 +9,15 @@ use api::{
     labels::CLASS,
     v1alpha1::{Etcd, EtcdCopyBackupsTask, EtcdMember},
 };
-use e2e::{TestNamespace, installation::{CHART, with_second_installation_of}, namespace::{has, has_no_errors, run}, probe::client_address, store::Store, takeover::{MovingEtcd, stand_in}, tls::value};
+use e2e::{
+    TestNamespace,
+    installation::{CHART, with_second_installation_of},
+    namespace::{has, has_no_errors, run},
+    probe::client_address,
+    store::Store,
+    takeover::{MovingEtcd, stand_in},
+    tls::value,
+};
 use etcd_storage::chain::SnapshotKind;
 use k8s_openapi::{
     api::{
@@ -23,7 +31,7 @@ use kube::{
     api::{DeleteParams, Patch, PatchParams, PostParams},
 };
 use serde_json::{Value, json};
-use testkit::{machine::execute, eventually::eventually};
+use testkit::{eventually::eventually, machine::execute};
 
 use self::policies::{GENERAL, OF_SERVICES};
 

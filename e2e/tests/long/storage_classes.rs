@@ -5,7 +5,14 @@ use api::{
     names,
     v1alpha1::{Etcd, EtcdUser},
 };
-use e2e::{TestNamespace, WriteProbe, namespace::{etcd, has_no_errors, is_processing, observed, run}, probe::{client_address, connect}, quiet::run_quietly, tls::value, users::user};
+use e2e::{
+    TestNamespace, WriteProbe,
+    namespace::{etcd, has_no_errors, is_processing, observed, run},
+    probe::{client_address, connect},
+    quiet::run_quietly,
+    tls::value,
+    users::user,
+};
 use etcd_client::{Certificate, Identity, TlsOptions};
 use k8s_openapi::api::{
     core::v1::{Namespace, PersistentVolumeClaim, Secret},
@@ -16,7 +23,7 @@ use kube::{
     api::{DeleteParams, ListParams, PostParams},
 };
 use serde_json::{Value, json};
-use testkit::{steps::expect_error, eventually::eventually};
+use testkit::{eventually::eventually, steps::expect_error};
 
 /// Creates a class like the default one, with the name of the namespace. It goes with that.
 async fn create_class(ns: &TestNamespace) -> anyhow::Result<()> {

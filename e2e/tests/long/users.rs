@@ -15,7 +15,18 @@ use api::{
     names, port,
     v1alpha1::{Etcd, EtcdUser},
 };
-use e2e::{TestNamespace, api_server::ApiServer, audit::AuditLog, edits::{Edit, TestEtcd, is_settled}, namespace::{has, run}, probe::{client_address, connect}, store::{Store, state_dir}, tasks::snapshot, tls::{has_valid_certificates, value}, users::user};
+use e2e::{
+    TestNamespace,
+    api_server::ApiServer,
+    audit::AuditLog,
+    edits::{Edit, TestEtcd, is_settled},
+    namespace::{has, run},
+    probe::{client_address, connect},
+    store::{Store, state_dir},
+    tasks::snapshot,
+    tls::{has_valid_certificates, value},
+    users::user,
+};
 use etcd_client::{Certificate, Client, GetOptions, Identity, TlsOptions};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::{
@@ -23,8 +34,8 @@ use kube::{
     api::{DeleteParams, ListParams, Patch, PatchParams},
 };
 use serde_json::json;
+use testkit::{eventually::eventually, steps::expect_error};
 use tokio::time::sleep;
-use testkit::{steps::expect_error, eventually::eventually};
 
 use self::patroni::{Patroni, Release};
 

@@ -25,7 +25,7 @@ use etcd_storage::validate::DataDir;
 use snapstore::lineage::{Lineage, Origin};
 
 use super::clusters::accept_foreign;
-use crate::facts::{Facts, NeedsInput, PeerVolume, StoredHistory, VolumeContents};
+use crate::facts::{Facts, NeedsInput, PeerVolume, StoredTimelines, VolumeContents};
 
 /// How inherited data compares with the backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,14 +114,14 @@ fn has_all_of(peer: &PeerVolume, id: &str, stored_end: Option<i64>) -> bool {
 }
 
 /// The cluster of the newest backups, if these have revisions that the data can't reach by applying its log.
-fn cluster_ahead<'a>(facts: &Facts, timelines: &'a StoredHistory) -> Option<&'a str> {
+fn cluster_ahead<'a>(facts: &Facts, timelines: &'a StoredTimelines) -> Option<&'a str> {
     let (cluster, end) = timelines.newest.as_ref()?;
     (*end > facts.volume.data.reachable_revision()?).then_some(cluster.as_str())
 }
 
 /// Checks whether the store has a cluster that came after the data's cluster `id`. Returns `None` if it hasn't,
 /// `Outdated` if the backups may be restored over the data, and `PossiblyReplaced` if a person has to choose.
-fn later_cluster(facts: &Facts, timelines: &StoredHistory, id: &str) -> Option<InheritedData> {
+fn later_cluster(facts: &Facts, timelines: &StoredTimelines, id: &str) -> Option<InheritedData> {
     let (volume, clusters) = (&facts.volume, &timelines.clusters);
     let stored = clusters.iter().find(|origin| origin.cluster == id);
     // Releases up to 0.2.0 wrote no lineage, and retention may have deleted the snapshots of `id`. Then the revision is

@@ -16,7 +16,7 @@ use crate::{
         Decision::*,
         input::{ConfiguredMembers, ListedAs},
     },
-    facts::{Members, OtherVoters, OwnMember, OwnVolume, PeerVolume, StoredHistory},
+    facts::{Members, OtherVoters, OwnMember, OwnVolume, PeerVolume, StoredTimelines},
 };
 
 /// One situation of the member `t1-0`. A letter is a cluster: `b` has replaced `a`, and `c` has replaced `b`. `-`
@@ -116,7 +116,7 @@ impl World {
                     .collect(),
                 etcd: "lab/t1".to_owned(),
                 has_store: self.stored != '0',
-                lacks_record: is_new,
+                record_lacks_cluster: is_new,
                 foreign_voters: self
                     .has_foreign_voter
                     .then(ForeignVoter::default)
@@ -188,12 +188,12 @@ impl World {
                     .has_backups
                     .replace(readable().map(|origin| origin.is_some()))
                     .is_none(),
-                Question::History => {
-                    let timelines = readable().map(|origin| StoredHistory {
+                Question::Timelines => {
+                    let timelines = readable().map(|origin| StoredTimelines {
                         clusters: origin.into_iter().collect(),
-                        ..StoredHistory::default()
+                        ..StoredTimelines::default()
                     });
-                    facts.history.replace(timelines).is_none()
+                    facts.timelines.replace(timelines).is_none()
                 }
                 Question::Members => facts.members.replace(self.members()).is_none(),
                 Question::Running { .. } => facts
@@ -327,7 +327,7 @@ fn a_healthy_start_depends_neither_on_the_store_nor_on_other_members() {
         };
         let mut facts = world.own_facts();
         assert_eq!(world.complete(&mut facts), StartOnData);
-        assert!(facts.has_backups.is_none() && facts.history.is_none() && facts.voters.is_none());
+        assert!(facts.has_backups.is_none() && facts.timelines.is_none() && facts.voters.is_none());
     }
 }
 
@@ -405,7 +405,7 @@ fn a_rewind_by_a_release_without_lineages_is_recognized() {
             ..origin
         };
         let mut facts = world.own_facts();
-        facts.history = Some(Ok(StoredHistory {
+        facts.timelines = Some(Ok(StoredTimelines {
             clusters: stored.chars().filter_map(origin).map(without_lineage).collect(),
             last_revision: end,
             newest: Some(("b".to_owned(), end)),
@@ -442,7 +442,7 @@ fn older_data_starts_only_beside_a_member_that_has_all_of_the_backups() {
         let (mut facts, mut members) = (world.own_facts(), world.members());
         members.volumes[0].reachable_revision = reachable;
         facts.members = Some(members);
-        facts.history = Some(Ok(StoredHistory {
+        facts.timelines = Some(Ok(StoredTimelines {
             clusters: origin('a').into_iter().collect(),
             last_revision: 20,
             newest: Some(("a".to_owned(), 20)),

@@ -96,7 +96,7 @@ pub(super) fn classify<'a>(
         notes.push(format!("{newest} has newer data, and has to be part of the first quorum; to go on without that data, delete its claim and its Lease"));
         return Ok(found(DataState::Unconfirmed, None));
     }
-    if !facts.member.has_yielded && inherited_data::yields_election(data_dir, &members.volumes) {
+    if !facts.member.yield_timed_out && inherited_data::yields_election(data_dir, &members.volumes) {
         notes.push("the members with newer data elect the first leader".to_owned());
         return Ok(Classified {
             yields_election: true,

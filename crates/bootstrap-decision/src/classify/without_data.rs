@@ -149,7 +149,7 @@ fn summarize_peers(volumes: &[PeerVolume]) -> PeerData {
 
 /// Whether the store has backups. If the timelines were read already and settle that, the store isn't asked again.
 pub(super) fn stored_backups(facts: &Facts, notes: &mut Vec<String>) -> NeedsInput<StoredBackups> {
-    Ok(match (&facts.has_backups, &facts.history) {
+    Ok(match (&facts.has_backups, &facts.timelines) {
         _ if !facts.member.has_store => StoredBackups::NoStore,
         (Some(Ok(true)), _) => StoredBackups::Present,
         (Some(Ok(false)), _) => StoredBackups::Absent,

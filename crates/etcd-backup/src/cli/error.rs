@@ -139,7 +139,7 @@ impl CliError {
     pub(super) fn is_retryable(&self) -> bool {
         match self {
             Self::Store(error) => error.is_retryable() || error.kind() == ErrorKind::AlreadyExists,
-            Self::Refused(refusal) => !refusal.is_lasting(),
+            Self::Refused(refusal) => !refusal.is_permanent(),
             Self::EtcdNotStarted(_) => false,
             _ => self.exit() == Exit::Failed,
         }

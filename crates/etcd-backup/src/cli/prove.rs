@@ -79,7 +79,7 @@ impl Args {
             destination: Some(Destination {
                 credentials: self.credentials,
                 logins: None,
-                accepts_open: self.without_authentication,
+                allows_auth_loss: self.without_authentication,
                 replaces: Replaces::Nothing,
                 quota: self.quota.filter(|quota| *quota > 0),
                 volume: self.volume_size,

@@ -12,7 +12,7 @@
 //! A full snapshot is taken at 10:00, authentication is enabled at 10:05, and the manifest of a delta at 10:06 records
 //! that. All volumes are lost before the next full snapshot. The restored database would have the keys of 10:06 with
 //! authentication off, so the restore is refused with `AuthenticationLost`. It goes ahead once the stewards manage
-//! authentication themselves ([`Credentials::Own`]), or the user sets [`Destination::accepts_open`].
+//! authentication themselves ([`Credentials::Own`]), or the user sets [`Destination::allows_auth_loss`].
 
 use etcd_storage::auth::{Accounts, AuthState};
 use serde::Serialize;
@@ -28,7 +28,7 @@ pub struct Destination {
     /// The logins that the stewards have. `None` where only their kind is known, as in the Job of a proof.
     pub logins: Option<Vec<Login>>,
     /// Whether the user accepts data without the authentication that the cluster had.
-    pub accepts_open: bool,
+    pub allows_auth_loss: bool,
     pub replaces: Replaces,
     /// etcd's quota in bytes.
     pub quota: Option<u64>,
@@ -145,7 +145,7 @@ impl Destination {
         let is_never_used = auth == RestoredAuth::Current && restored == AuthState::INITIAL;
         let may_be_lost =
             !restored.enabled && !is_never_used && self.credentials == Some(Credentials::Password);
-        if self.accepts_open || !(auth == RestoredAuth::Lost || may_be_lost) {
+        if self.allows_auth_loss || !(auth == RestoredAuth::Lost || may_be_lost) {
             return Ok(auth.warning());
         }
         Err(Refusal::AuthenticationLost {

@@ -94,7 +94,7 @@ impl Refusal {
     }
 
     /// Whether retrying is pointless until a person changes something. A task that gets such a refusal ends at once.
-    pub fn is_lasting(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         use ErrorKind::{AccessDenied, BucketNotFound, CredentialsUnavailable, InvalidConfig};
         use assemble::Error::{NoTime, RevisionTooHigh, TargetCompacted, TargetNotReached, TimeUnknown};
         match self {

@@ -43,7 +43,7 @@ fn a_time_without_its_deltas_is_refused_for_good() {
         let refusal = planned(&[F8, next], &json!({}), &at(time(115))).unwrap_err();
         let text = refusal.to_string();
         assert!(
-            refusal.is_lasting() && text.contains(F8) && text.contains(next),
+            refusal.is_permanent() && text.contains(F8) && text.contains(next),
             "{text}"
         );
     }
@@ -228,7 +228,7 @@ fn a_missing_key_stops_all_who_read() {
     for purpose in [Purpose::Restore, Purpose::Check] {
         let refusal = planned(&[F8], &fields, &Rules::newest(purpose, None)).unwrap_err();
         assert_eq!(
-            (refusal.reason(), refusal.is_lasting()),
+            (refusal.reason(), refusal.is_permanent()),
             ("EncryptionKeyMissing", true)
         );
     }

@@ -57,7 +57,7 @@ use crate::{
         requests::patch,
         write::{
             Child, apply_child, apply_secret, cached_child, existing_or_created, kind_and_name,
-            mounts::refresh_mounts, refuse_takeover,
+            mounts::refresh_mounts, refuse_foreign_stateful_set,
         },
     },
 };
@@ -91,7 +91,7 @@ pub(crate) async fn certificates(
     etcd: &Etcd,
     tls: &Tls,
 ) -> Result<(), ReconcileError> {
-    refuse_takeover(ctx, etcd).await?;
+    refuse_foreign_stateful_set(ctx, etcd).await?;
     if let Some(secret) = secrets::etcd_tls(etcd, tls) {
         let change = apply_secret(ctx.operator, &secret, tls.applied.as_ref()).await?;
         refresh_mounts(ctx.client(), etcd, .., change).await;

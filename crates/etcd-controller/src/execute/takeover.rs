@@ -50,7 +50,7 @@ use crate::{
     },
     observe::takeover::{
         checks::is_settled,
-        decision::Move,
+        decision::OperatorSwitch,
         record::{Phase, Record},
     },
 };
@@ -66,7 +66,7 @@ const LEASE_ANNOTATIONS: [&str; 4] = [
     annotation::WANTED_CONFIG_HASH,
 ];
 
-impl Move {
+impl OperatorSwitch {
     /// Takes the next step of the operator switch.
     pub(crate) async fn apply(
         &self,
@@ -90,11 +90,11 @@ impl Move {
             // Druid's NetworkPolicy would select etcd-druid's pods too, and keep their operator out.
             Box::pin(apply::network_policy(ctx, etcd, None)).await?;
         }
-        if is_hand_back && self.has_arrived && is_settled(&self.set) {
+        if is_hand_back && self.has_only_new_pods && is_settled(&self.set) {
             return Box::pin(self.finish_hand_back(ctx, etcd)).await;
         }
         save_record(ctx, etcd, &self.record).await?;
-        let is_taken_over = self.has_arrived && !is_hand_back;
+        let is_taken_over = self.has_only_new_pods && !is_hand_back;
         let objects = if is_taken_over {
             build(cluster, layout)?
         } else {

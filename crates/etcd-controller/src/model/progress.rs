@@ -13,9 +13,9 @@ const RECHECK_AFTER: Duration = Duration::from_mins(1);
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// How long a step may fail before that is reported: longer than the 30 seconds for which DNS caches keep the old
 /// address of a replaced pod.
-pub(crate) const FAULT_PATIENCE: Duration = Duration::from_secs(45);
+pub(crate) const FAULT_GRACE_PERIOD: Duration = Duration::from_secs(45);
 /// How long a pod may take to terminate or to start while nothing is known to be wrong with it.
-pub(crate) const START_PATIENCE: Duration = Duration::from_mins(5);
+pub(crate) const START_GRACE_PERIOD: Duration = Duration::from_mins(5);
 
 /// The state of a change after this reconcile. It decides what the status says, when to reconcile again, and whether
 /// the rollout may replace pods.

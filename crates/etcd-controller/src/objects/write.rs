@@ -1,9 +1,9 @@
 //! Writes single objects of a cluster, for all steps. An object that belongs to somebody else is never applied.
 
 pub(crate) mod claims;
-pub(crate) mod held_secrets;
 pub(crate) mod members;
 pub(crate) mod mounts;
+pub(crate) mod protected_secrets;
 
 use api::{
     Namespaced,
@@ -76,7 +76,7 @@ pub(crate) async fn apply_secret(
 /// Refuses a StatefulSet that neither Druid nor etcd-druid has created. To be called before anything is written:
 /// server-side apply would leave the other program's containers and volumes beside Druid's, and no pod of
 /// such a mixture can run.
-pub(crate) async fn refuse_takeover(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), ChildError> {
+pub(crate) async fn refuse_foreign_stateful_set(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), ChildError> {
     let wanted = &StatefulSet {
         metadata: child_meta(etcd, component::STATEFUL_SET, names::stateful_set),
         ..StatefulSet::default()

@@ -39,7 +39,7 @@ use kube::ResourceExt as _;
 use operator::children::{controller_of, is_controlled_by};
 use service::{clock, error_chain};
 
-pub(crate) use self::decision::{Move, Stage};
+pub(crate) use self::decision::{OperatorSwitch, Stage};
 use self::{
     checks::{ETCD_3_5, Situation, consents},
     record::{Phase, Record},

@@ -24,7 +24,7 @@ use crate::{
         error::ReconcileError,
         etcd_version::EtcdVersion,
         operation::is_observed,
-        progress::{Blockage, FAULT_PATIENCE, Progress, START_PATIENCE},
+        progress::{Blockage, FAULT_GRACE_PERIOD, Progress, START_GRACE_PERIOD},
     },
     objects::{diagnose::Diagnosis, read::member_objects::configuration_refusal},
 };
@@ -98,10 +98,10 @@ impl ReconcileOutcome {
         // The custodian may not have seen yet that a member is missing.
         let were_all_ready = etcd
             .condition(all_members_ready::TYPE)
-            .is_some_and(|all| all.is_true() || changed_within(all, START_PATIENCE));
+            .is_some_and(|all| all.is_true() || changed_within(all, START_GRACE_PERIOD));
         let has_just_started = etcd
             .condition(ready::TYPE)
-            .is_some_and(|ready| ready.is_true() && changed_within(ready, FAULT_PATIENCE));
+            .is_some_and(|ready| ready.is_true() && changed_within(ready, FAULT_GRACE_PERIOD));
         let are_starting = has_just_started || (diagnosis.misses_members() && (wakes_up || were_all_ready));
         if let Self::Unfinished(Progress::Blocked { code, description }) = self
             && [StewardError::UNREACHABLE, StewardError::PRECONDITION].contains(code)
@@ -151,7 +151,7 @@ pub(crate) fn outcome_of_throttling(etcd: &Etcd, error: &ReconcileError, now: Ti
         let since = last.last_update_time.as_ref();
         last.description.starts_with(THROTTLED)
             && (last.state == LastOperationState::Error
-                || since.is_some_and(|since| since.0 + FAULT_PATIENCE <= now))
+                || since.is_some_and(|since| since.0 + FAULT_GRACE_PERIOD <= now))
     });
     if has_lasted {
         let description = format!("{THROTTLED}: {}", error_chain(error));
@@ -413,7 +413,7 @@ mod tests {
         assert_eq!(first["lastErrors"], json!([]));
         assert_eq!(reconcile(&first, clock::now()), first);
 
-        let lasting = reconcile(&first, clock::now() + FAULT_PATIENCE);
+        let lasting = reconcile(&first, clock::now() + FAULT_GRACE_PERIOD);
         assert_eq!(lasting["lastErrors"][0]["code"], "ApiServer");
         assert_eq!(reconcile(&lasting, clock::now()), lasting);
     }

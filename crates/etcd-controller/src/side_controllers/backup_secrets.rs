@@ -20,7 +20,7 @@ use kube::{
 use operator::{
     Context, RequestError,
     apply::{Applier, Change, hash},
-    cache::{everything, watch_news},
+    cache::{everything, watch_filtered},
     reconcile::{self, Guarded, Reconciler},
 };
 use serde_json::json;
@@ -79,7 +79,7 @@ impl Trigger {
 pub(crate) async fn run(context: &Context, config: Config, etcds: Store<Guarded<Etcd>>, wakeups: Wakeups) {
     // The other controllers don't wait for this cache.
     let readiness = Readiness::default();
-    let (tasks, task_changes) = watch_news::<EtcdOpsTask, Store<_>, _>(
+    let (tasks, task_changes) = watch_filtered::<EtcdOpsTask, Store<_>, _>(
         context.watched(),
         everything(),
         &readiness,

@@ -26,7 +26,7 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Labels the Etcds whose turn it is. Never returns.
-pub(crate) async fn move_all(context: Context, caches: Caches, to: Operator, limit: usize) {
+pub(crate) async fn switch_all(context: Context, caches: Caches, to: Operator, limit: usize) {
     loop {
         sleep(INTERVAL).await;
         let own = caches.etcds.state_filter(|etcd| context.scope.contains(etcd));

@@ -47,7 +47,7 @@ use kube::{
 use operator::{
     Context, RequestError,
     apply::hash,
-    cache::{everything, watch_news},
+    cache::{everything, watch_filtered},
     reconcile::{self, Guarded, Reconciler},
     request_error,
 };
@@ -115,7 +115,7 @@ pub(crate) fn start(
 ) -> (Trigger, impl Future<Output = ()> + use<>) {
     let (trigger, wakeups) = Trigger::new();
     // Etcds don't wait for this cache: its CRD may not be installed.
-    let (users, changes) = watch_news::<EtcdUser, Store<_>, _>(
+    let (users, changes) = watch_filtered::<EtcdUser, Store<_>, _>(
         context.watched(),
         everything(),
         &Readiness::default(),

@@ -166,7 +166,7 @@ async fn check_restorable(context: &BackupContext, listing: Listing) -> Result<C
     let destination = Destination {
         credentials: Some(context.connector.login()),
         logins: Some(context.connector.next_logins().of_spec().cloned().collect()),
-        accepts_open: context.settings.may_lose_auth,
+        allows_auth_loss: context.settings.may_lose_auth,
         replaces: Replaces::LostData,
         ..Destination::default()
     };

@@ -114,7 +114,7 @@ pub(super) async fn observe(
     context
         .status
         .update(|status| forget_lost_data(status, &volume.data));
-    let lacks_record = volume.data.intact().is_some() && member_records::lacks_cluster(context).await;
+    let record_lacks_cluster = volume.data.intact().is_some() && member_records::lacks_cluster(context).await;
     let member = OwnMember {
         name: context.member.name.clone(),
         wanted: context
@@ -129,10 +129,10 @@ pub(super) async fn observe(
         intent,
         has_store: backups.is_some(),
         bootstrapped_before: context.status.read(member_records::was_bootstrapped),
-        lacks_record,
+        record_lacks_cluster,
         foreign_voters: context.status.read(|status| status.foreign_voters.clone()),
         panics: failures.panics,
-        has_yielded: failures
+        yield_timed_out: failures
             .yields_since
             .is_some_and(|since| since.elapsed() >= YIELD_TIMEOUT),
     };
@@ -198,7 +198,7 @@ impl Observer<'_> {
         let limit = |is_needed| if is_needed { CALL_TIMEOUT } else { SHORT_TIMEOUT };
         match question {
             Question::HasBackups => self.facts.has_backups = Some(stored_backups::exist(self.backups).await),
-            Question::History => {
+            Question::Timelines => {
                 let volume = &self.facts.volume;
                 let needs_store =
                     volume.data.intact().is_none() || volume.earlier_etcd.is_some() || volume.was_outdated;
@@ -211,7 +211,7 @@ impl Observer<'_> {
                 };
                 let stored =
                     stored_backups::timelines(context, self.backups, volume.data.reachable_revision(), limit);
-                self.facts.history = Some(stored.await);
+                self.facts.timelines = Some(stored.await);
             }
             Question::Members => self.ask_members().await,
             Question::Running { is_needed } => self.add_running(query_peers(context, limit(is_needed)).await),

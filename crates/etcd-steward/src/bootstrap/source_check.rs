@@ -257,7 +257,7 @@ fn offered(plan: &Plan, pinned: PinnedPlan, db_size: Option<i64>) -> SourceCheck
 
 /// Makes a permanent refusal the result of the check. A transient one becomes an error, so the check runs again.
 fn refused(refusal: Refusal) -> anyhow::Result<SourceCheck> {
-    if !refusal.is_lasting() {
+    if !refusal.is_permanent() {
         return Err(refusal.into());
     }
     Ok(SourceCheck {

@@ -63,7 +63,7 @@ impl Reason for KeyRestoreError {
     fn reason(&self) -> &'static str {
         match self {
             Self::Etcd(_) | Self::WatchEnded => "EtcdUnreachable",
-            Self::Backups(refusal) if refusal.is_lasting() => "PointNotRestorable",
+            Self::Backups(refusal) if refusal.is_permanent() => "PointNotRestorable",
             Self::Backups(_) | Self::Flush(_) | Self::BackupsBehind | Self::Unreadable(_) => {
                 "BackupsUnreadable"
             }
@@ -78,7 +78,7 @@ impl Reason for KeyRestoreError {
 
     fn retry(&self) -> Retry {
         match self {
-            Self::Backups(refusal) if !refusal.is_lasting() => Retry::Backoff,
+            Self::Backups(refusal) if !refusal.is_permanent() => Retry::Backoff,
             Self::Etcd(_) | Self::WatchEnded | Self::Flush(_) | Self::BackupsBehind | Self::Unreadable(_) => {
                 Retry::Backoff
             }

@@ -10,7 +10,7 @@ use tracing::info;
 use super::{Maintenance, MaintenanceError};
 use crate::{
     etcd::{CALL_TIMEOUT, Consistency, EtcdError, alarms, call, hex_id, list_members},
-    member::view::{Asked, ConnectedMember, MemberView, NotServing, cluster_of},
+    member::view::{ConnectedMember, MemberView, NotServing, QueriedMember, cluster_of},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -33,8 +33,8 @@ pub(super) async fn disk_time_of(client: &mut Client) -> Duration {
 }
 
 /// Returns the connection to the member if it serves, or else the error that blocks maintenance.
-pub(super) fn require_serving(asked: Asked) -> Result<ConnectedMember, MaintenanceError> {
-    let Asked {
+pub(super) fn require_serving(asked: QueriedMember) -> Result<ConnectedMember, MaintenanceError> {
+    let QueriedMember {
         name: member,
         status,
         serving,

@@ -112,7 +112,7 @@ impl ConnectedMember {
 
 /// A listed member, with its answers.
 #[derive(Debug)]
-pub struct Asked {
+pub struct QueriedMember {
     /// The member's name, or its ID if it has never started.
     pub name: String,
     id: u64,
@@ -125,7 +125,7 @@ pub struct Asked {
 /// The answers of a cluster's members at one moment.
 #[derive(Debug)]
 pub struct MemberView {
-    pub members: Vec<Asked>,
+    pub members: Vec<QueriedMember>,
 }
 
 impl MemberView {
@@ -156,7 +156,7 @@ impl MemberView {
     }
 }
 
-async fn ask(connector: &Connector, cluster_id: u64, member: &Member) -> Asked {
+async fn ask(connector: &Connector, cluster_id: u64, member: &Member) -> QueriedMember {
     let (status, serving) = match ConnectedMember::connect(connector, cluster_id, member).await {
         Ok(connected) => (
             Some(connected.status.clone()),
@@ -164,7 +164,7 @@ async fn ask(connector: &Connector, cluster_id: u64, member: &Member) -> Asked {
         ),
         Err(cause) => (None, Err(cause)),
     };
-    Asked {
+    QueriedMember {
         name: if member.name().is_empty() {
             hex_id(member.id())
         } else {

@@ -287,7 +287,7 @@ impl World {
             "main",
             serde_json::from_value(json!({"replicas": self.replicas})).unwrap(),
         );
-        voters::objection_to_new_cluster(&etcd, self.wanted().iter().map(|member| &member.record.status))
+        voters::reason_to_refuse_new_cluster(&etcd, self.wanted().iter().map(|member| &member.record.status))
             .is_none()
     }
 

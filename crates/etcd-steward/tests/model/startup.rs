@@ -10,7 +10,7 @@ use bootstrap_decision::{
         input::{ConfiguredMembers, ListedAs, RecoveryRole},
     },
     facts::{
-        ClusterView, Facts, Members, OtherVoters, OwnMember, PeerVolume, Question, Records, StoredHistory,
+        ClusterView, Facts, Members, OtherVoters, OwnMember, PeerVolume, Question, Records, StoredTimelines,
     },
 };
 use etcd_backup::restore::{MIN_REVISION_BUMP, Purpose, Replaces, Rules};
@@ -28,8 +28,8 @@ use crate::{
 
 impl World {
     /// One attempt of a steward to start its etcd.
-    pub(crate) fn start(&mut self, ordinal: usize, has_yielded: bool) -> Result<()> {
-        let (decision, facts) = self.decide(ordinal, RecoveryRole::None, has_yielded);
+    pub(crate) fn start(&mut self, ordinal: usize, yield_timed_out: bool) -> Result<()> {
+        let (decision, facts) = self.decide(ordinal, RecoveryRole::None, yield_timed_out);
         match decision {
             Decision::StartOnData => {
                 let lineage = Lineage::of(&facts.volume.data.cluster().unwrap(), &facts.lineages());
@@ -136,7 +136,7 @@ impl World {
     }
 
     /// Runs the real decision for one member, and publishes the member's report about its volume.
-    fn decide(&mut self, ordinal: usize, recovery: RecoveryRole, has_yielded: bool) -> (Decision, Facts) {
+    fn decide(&mut self, ordinal: usize, recovery: RecoveryRole, yield_timed_out: bool) -> (Decision, Facts) {
         let status = &self.members[ordinal].record.status;
         let mut facts = Facts {
             member: OwnMember {
@@ -145,8 +145,8 @@ impl World {
                 etcd: ETCD.to_owned(),
                 has_store: self.spec.store.is_some(),
                 bootstrapped_before: status.id.is_some(),
-                lacks_record: status.cluster_id.is_none(),
-                has_yielded,
+                record_lacks_cluster: status.cluster_id.is_none(),
+                yield_timed_out,
                 ..OwnMember::default()
             },
             volume: self.members[ordinal].check_volume(&self.uid),
@@ -166,7 +166,7 @@ impl World {
         let store = || self.store().filter(|_| !self.has_outage).ok_or_else(String::new);
         match question {
             Question::HasBackups => facts.has_backups = Some(store().map(|store| !store.is_empty())),
-            Question::History => facts.history = Some(store().map(|store| self.stored_timelines(store))),
+            Question::Timelines => facts.timelines = Some(store().map(|store| self.stored_timelines(store))),
             Question::Members => facts.members = Some(self.others(asker, recovery)),
             Question::Running { .. } => {
                 let leaders = self.leaders();
@@ -207,11 +207,11 @@ impl World {
         }
     }
 
-    fn stored_timelines(&self, store: &Store) -> StoredHistory {
+    fn stored_timelines(&self, store: &Store) -> StoredTimelines {
         let plan = store
             .plan(&Rules::newest(Purpose::Survey, Some(&self.uid)), &[])
             .ok();
-        StoredHistory {
+        StoredTimelines {
             clusters: store.origins(),
             last_revision: plan.as_ref().map_or(0, |plan| plan.revision),
             newest: plan.map(|plan| (plan.cluster_id().unwrap().to_owned(), plan.revision)),

@@ -13,7 +13,7 @@ use e2e::{
 use etcd_client::PutOptions;
 use kube::api::DeleteParams;
 use serde_json::{Value, json};
-use testkit::{age, machine::execute, eventually::eventually_within};
+use testkit::{age, eventually::eventually_within, machine::execute};
 
 use super::{HEAL_TIMEOUT, Run};
 use crate::{ETCD, schedule::Turn};

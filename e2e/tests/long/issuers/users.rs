@@ -5,11 +5,19 @@ use api::{
     names,
     v1alpha1::{Etcd, EtcdUser},
 };
-use e2e::{TestNamespace, namespace::{etcd, has, run}, probe::client_address, store::Store, tasks::snapshot, tls::value, users::user};
+use e2e::{
+    TestNamespace,
+    namespace::{etcd, has, run},
+    probe::client_address,
+    store::Store,
+    tasks::snapshot,
+    tls::value,
+    users::user,
+};
 use etcd_client::{Certificate, Client, ConnectOptions, GetOptions, Identity, TlsOptions};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
-use testkit::{steps::expect_error, eventually::eventually};
+use testkit::{eventually::eventually, steps::expect_error};
 
 use super::start_cert_manager;
 

@@ -6,11 +6,14 @@ use anyhow::{Context as _, Result, bail, ensure};
 use e2e::{TestNamespace, audit::NAMESPACE, installation::CHART, namespace::WAIT_TIMEOUT};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use testkit::{
+    eventually::eventually,
+    machine::{execute, free_port, tool},
+};
 use tokio::{
     process::{Child, Command},
     time::{Instant, sleep},
 };
-use testkit::{machine::{execute, free_port, tool}, eventually::eventually};
 
 pub(super) struct Prometheus {
     address: String,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, fs, path::Path, process::Output, time::Duration};
 
 use anyhow::{Context as _, ensure};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use serde_json::json;
 use testkit::{
@@ -11,7 +12,6 @@ use testkit::{
     rig::{Rig, Setup, last_revision, restore_and_dump, revisions, snapshots_in},
 };
 use tokio::time::sleep;
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 const CHAIN_VERIFIED: &str = "etcdbr_backup_chain_verified";
 
@@ -59,9 +59,15 @@ async fn retention_keeps_the_newest_chain() -> anyhow::Result<()> {
     .await?;
     let records = restore_and_dump(&rig.store())?;
     let restored = records.iter().filter_map(|record| record["key"].as_str());
-    let restored: BTreeSet<_> = restored.filter(|key| !key.is_empty()).map(str::to_owned).collect();
-    let prefixes = (0..6).map(|round| format!("/round-{round}/")).chain(["/after/".to_owned()]);
-    let written = prefixes.flat_map(|prefix| (0..3).map(move |number| STANDARD.encode(format!("{prefix}{number}"))));
+    let restored: BTreeSet<_> = restored
+        .filter(|key| !key.is_empty())
+        .map(str::to_owned)
+        .collect();
+    let prefixes = (0..6)
+        .map(|round| format!("/round-{round}/"))
+        .chain(["/after/".to_owned()]);
+    let written =
+        prefixes.flat_map(|prefix| (0..3).map(move |number| STANDARD.encode(format!("{prefix}{number}"))));
     ensure!(restored == written.collect(), "{restored:?} are restored");
     Ok(())
 }

@@ -3,12 +3,12 @@
 use api::labels::annotation;
 
 use super::*;
-use crate::announced::{Change, HeldWarnings};
+use crate::announced::{Change, DeferredWarnings};
 
 /// The Warnings for each state, which has its time in seconds. The first one is an hour old.
 fn warnings(first: &TestCluster, states: &[(i64, &TestCluster)]) -> Vec<Vec<&'static str>> {
     let mut before = first.report(&EtcdStatus::default(), in_secs(-3600)).status;
-    let mut held = HeldWarnings::default();
+    let mut deferred = DeferredWarnings::default();
     let mut found = Vec::new();
     for (second, cluster) in states {
         let (now, mut cluster) = (in_secs(*second), (*cluster).clone());
@@ -23,7 +23,7 @@ fn warnings(first: &TestCluster, states: &[(i64, &TestCluster)]) -> Vec<Vec<&'st
             after: &after,
             now,
         };
-        held = held.review(change, &mut events);
+        deferred = deferred.review(change, &mut events);
         events.retain(|event| event.is_warning);
         found.push(events.iter().map(|event| event.reason).collect());
         before = after;

@@ -72,7 +72,7 @@ impl Args {
                 OnDamage::Detour
             },
             destination: Some(Destination {
-                accepts_open: self.without_authentication,
+                allows_auth_loss: self.without_authentication,
                 ..Destination::default()
             }),
             ..Rules::default()

@@ -26,7 +26,7 @@ use crate::{
     model::{
         error::ReconcileError,
         per_etcd::PerEtcd,
-        progress::{Blockage, FAULT_PATIENCE, Progress, START_PATIENCE},
+        progress::{Blockage, FAULT_GRACE_PERIOD, Progress, START_GRACE_PERIOD},
     },
     objects::read::pods::{is_ready, pod_condition, waiting_reason},
 };
@@ -64,7 +64,7 @@ impl Obstacle {
         let description = format!("{consequence}: {}{remedy}", error_chain(error));
         Self::new(
             consequence.to_owned(),
-            FAULT_PATIENCE,
+            FAULT_GRACE_PERIOD,
             ROLLOUT_BLOCKED,
             description,
         )
@@ -84,7 +84,7 @@ impl Obstacle {
         let cause = fault.unwrap_or("the preflight pod hasn't ended: see its Events");
         Self::new(
             "preflight".to_owned(),
-            fault.map_or(START_PATIENCE, |_| Duration::ZERO),
+            fault.map_or(START_GRACE_PERIOD, |_| Duration::ZERO),
             ROLLOUT_BLOCKED,
             format!("{consequence}, because {cause}"),
         )
@@ -93,10 +93,10 @@ impl Obstacle {
     /// The template's version of etcd can't read the members' data yet. `progress` is how far etcd has converted it.
     pub(super) fn conversion(progress: &Progress) -> Self {
         let (cause, grace_period) = match progress {
-            Progress::Blocked { description, .. } => (description.as_str(), FAULT_PATIENCE),
+            Progress::Blocked { description, .. } => (description.as_str(), FAULT_GRACE_PERIOD),
             _ => (
                 "etcd hasn't converted its data for the earlier version",
-                START_PATIENCE,
+                START_GRACE_PERIOD,
             ),
         };
         let description = format!("outdated pods aren't replaced, because {cause}");
@@ -111,12 +111,12 @@ impl Obstacle {
     /// A member has to serve first.
     pub(super) fn member(member: &Member, pod: Option<&Pod>) -> Self {
         let (state, grace_period) = match (member.health, pod.and_then(fault_of)) {
-            (Health::NoPod, _) => ("its pod is missing or terminates", START_PATIENCE),
-            (_, Some(fault)) => (fault, FAULT_PATIENCE),
-            (Health::Degraded, _) => ("its steward isn't ready", FAULT_PATIENCE),
-            (Health::Stuck | Health::Interrupted, _) => ("its etcd doesn't serve", FAULT_PATIENCE),
-            _ if pod.is_some_and(is_ready) => ("it lags, or doesn't answer the others", FAULT_PATIENCE),
-            _ => ("its pod isn't ready", START_PATIENCE),
+            (Health::NoPod, _) => ("its pod is missing or terminates", START_GRACE_PERIOD),
+            (_, Some(fault)) => (fault, FAULT_GRACE_PERIOD),
+            (Health::Degraded, _) => ("its steward isn't ready", FAULT_GRACE_PERIOD),
+            (Health::Stuck | Health::Interrupted, _) => ("its etcd doesn't serve", FAULT_GRACE_PERIOD),
+            _ if pod.is_some_and(is_ready) => ("it lags, or doesn't answer the others", FAULT_GRACE_PERIOD),
+            _ => ("its pod isn't ready", START_GRACE_PERIOD),
         };
         let name = &member.name;
         let description = format!(

@@ -30,18 +30,18 @@ pub(crate) enum Stage {
     /// Nothing may be written to the cluster's objects. Look again after this time.
     Watched(Duration),
     /// A takeover or a hand-back is under way, and nothing blocks it.
-    Switching(Box<Move>),
+    Switching(Box<OperatorSwitch>),
 }
 
 /// A takeover or a hand-back that may take its next step.
-pub(crate) struct Move {
+pub(crate) struct OperatorSwitch {
     /// The record of the switch. Its phase gives the direction.
     pub(crate) record: Record,
     pub(crate) set: StatefulSet,
     /// Whether the snapshot before the switch is still to be taken.
     pub(crate) needs_snapshot: bool,
     /// Whether no pod of the previous operator exists, or can still be created.
-    pub(crate) has_arrived: bool,
+    pub(crate) has_only_new_pods: bool,
 }
 
 /// The stage, and the condition `TakenOver` that reports it.
@@ -179,7 +179,7 @@ fn under_way(etcd: &Etcd, seen: &Situation, set: &StatefulSet, record: &Record) 
 fn switching(seen: &Situation, set: &StatefulSet, record: Record, needs_snapshot: bool) -> Decision {
     let is_hand_back = record.phase == Phase::HandingBack;
     // Until the StatefulSet's controller has seen the new template, it may still create a pod from the old one.
-    let has_arrived = seen.has_etcd_druid_template() == is_hand_back
+    let has_only_new_pods = seen.has_etcd_druid_template() == is_hand_back
         && set
             .status
             .as_ref()
@@ -193,11 +193,11 @@ fn switching(seen: &Situation, set: &StatefulSet, record: Record, needs_snapshot
     } else {
         reason::TAKING_OVER
     };
-    let step = Move {
+    let step = OperatorSwitch {
         record,
         set: set.clone(),
         needs_snapshot,
-        has_arrived,
+        has_only_new_pods,
     };
     (
         Stage::Switching(Box::new(step)),

@@ -166,7 +166,7 @@ async fn opens_with_pod_keys(context: &BackupContext, chain: &NewestChain) -> bo
         Ok(plan) => {
             keys.encryption.is_empty() || plan.full.metadata().is_none_or(|full| full.encryption.is_some())
         }
-        Err(refusal) if refusal.is_lasting() => {
+        Err(refusal) if refusal.is_permanent() => {
             let note = format!("{}; a full snapshot begins a new chain", error_chain(&refusal));
             context.report_warning(refusal.reason(), &note).await;
             false

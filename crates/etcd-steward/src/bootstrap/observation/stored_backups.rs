@@ -2,7 +2,7 @@
 
 use std::{error::Error, time::Duration};
 
-use bootstrap_decision::facts::StoredHistory;
+use bootstrap_decision::facts::StoredTimelines;
 use etcd_backup::restore::{Backups, Refusal};
 use service::error_chain;
 use tokio::time::timeout;
@@ -31,9 +31,9 @@ pub(super) async fn timelines(
     source: Option<&BackupSource>,
     reachable: Option<i64>,
     limit: Duration,
-) -> Result<StoredHistory, String> {
+) -> Result<StoredTimelines, String> {
     let Some(source) = source else {
-        return Ok(StoredHistory::default());
+        return Ok(StoredTimelines::default());
     };
     let failed = |error: Refusal| describe(source, &error);
     let opened = timeout(limit, source.survey(context)).await;
@@ -45,7 +45,7 @@ pub(super) async fn timelines(
         Some(reachable) if reachable < last_revision => newest_state(&mut backups).await.map_err(failed)?,
         _ => None,
     };
-    Ok(StoredHistory {
+    Ok(StoredTimelines {
         clusters: backups.origins(),
         last_revision,
         newest,

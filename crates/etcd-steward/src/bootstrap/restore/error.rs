@@ -77,7 +77,7 @@ impl RestoreError {
             condition::CHAIN_DAMAGED | condition::AUTHENTICATION_LOST
         );
         match self {
-            Self::Refused(refusal) if refusal.is_lasting() && !ends_task => {
+            Self::Refused(refusal) if refusal.is_permanent() && !ends_task => {
                 Self::SourceUnusable(error_chain(&*refusal))
             }
             other => other,

@@ -37,14 +37,14 @@ pub(in crate::bootstrap) fn of_source(context: &MemberContext, source: &BackupSo
 /// the restore may stop at a damaged snapshot beyond it.
 pub(in crate::bootstrap) fn recovery(
     context: &MemberContext,
-    accepts_open: bool,
+    allows_auth_loss: bool,
     min_revision: i64,
     pinned: Option<PinnedPlan>,
 ) -> Rules {
     Rules {
         on_damage: OnDamage::FallBack { min_revision },
         pinned,
-        ..of_etcd(context, Replaces::LostData, accepts_open)
+        ..of_etcd(context, Replaces::LostData, allows_auth_loss)
     }
 }
 
@@ -79,12 +79,12 @@ pub(in crate::bootstrap) async fn earlier_state(
 
 /// The rules that all kinds share. The `bool` says whether the user accepts restored data without the authentication
 /// that the cluster had.
-fn of_etcd(context: &MemberContext, replaces: Replaces, accepts_open: bool) -> Rules {
+fn of_etcd(context: &MemberContext, replaces: Replaces, allows_auth_loss: bool) -> Rules {
     Rules {
         destination: Some(Destination {
             credentials: Some(context.connector.login()),
             logins: Some(context.connector.next_logins().all().cloned().collect()),
-            accepts_open,
+            allows_auth_loss,
             replaces,
             quota: quota(context),
             // No size is needed for an estimate: the data is written to the real volume, which shows whether it fits.

@@ -22,11 +22,11 @@ use kube::{
 };
 use serde_json::{from_value, json};
 use tempfile::TempDir;
+use testkit::{eventually::eventually, proxy::Proxy};
 use tokio::{
     sync::SetOnce,
     time::{sleep, timeout},
 };
-use testkit::{proxy::Proxy, eventually::eventually};
 
 /// How many ConfigMaps there are at a time. Each lives for minutes, and so through a fault.
 const KEPT: u64 = 1000;

@@ -30,7 +30,7 @@ use steward_client::{StewardError, locator, store_check::stop_limit};
 use steward_proto::v1::{ClosedDatabase, HoldAction, HoldEtcdResponse};
 
 use crate::{
-    model::progress::FAULT_PATIENCE,
+    model::progress::FAULT_GRACE_PERIOD,
     objects::{
         context::StepContext,
         read::pods::{list_pods, running_container},
@@ -166,7 +166,7 @@ async fn ask(
 }
 
 fn is_recent(time: Option<&Time>) -> bool {
-    time.is_some_and(|time| clock::now() < time.0 + FAULT_PATIENCE)
+    time.is_some_and(|time| clock::now() < time.0 + FAULT_GRACE_PERIOD)
 }
 
 /// Whether the kubelet reports a started etcd. The pod of a lost node doesn't count, since its status is stale.

@@ -28,7 +28,7 @@ use crate::{
 ///
 /// With `protects`, all Secrets that the Etcd names get the finalizer. Without it, only those are recorded that have
 /// the finalizer already, for example from etcd-druid. `read` has the Secrets if the caller has read them.
-pub(crate) async fn hold_secrets(
+pub(crate) async fn protect_secrets(
     ctx: StepContext<'_>,
     etcd: &Etcd,
     read: Option<&Referenced>,
