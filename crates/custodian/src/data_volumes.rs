@@ -5,7 +5,7 @@
 //! - What a member's record says wins over its claim. A claim is still `Bound` if its volume is another member's, or is
 //!   out of reach.
 //! - The condition stays True for what needs no repair yet, such as a resize in progress or a planned replacement.
-//! - The most urgent finding gives the reason, and the message names all findings.
+//! - The most urgent finding gives the reason, and the message has the findings of the other members too.
 //!
 //! # Example
 //!

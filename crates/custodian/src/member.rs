@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! - A member is Ready only if its own report, its pod and a recent heartbeat agree. The report alone isn't enough,
-//!   because a member whose node is lost can't withdraw it.
+//!   because a member whose node is lost can't withdraw it. A member without an EtcdMember is judged by the other two.
 //! - Silence alone makes a member Unknown at first, and NotReady only after a grace period. Time in which the custodian
 //!   couldn't watch the heartbeats doesn't count towards it, because an outage of the API server silences all members.
 //! - At most one member is shown as the leader.

@@ -11,8 +11,8 @@
 //! # Example
 //!
 //! One of three members is down, and the backups fail. `Ready` is True, and both `AllMembersReady` and `BackupReady`
-//! are False. The status gets the reason of `BackupReady`, which comes first in `PRIORITIES`. If a second member goes
-//! down, the reason of `Ready` takes its place.
+//! are False. The status gets the reason of `BackupReady`, which comes before `AllMembersReady` in `PRIORITIES`. If a
+//! second member goes down, the reason of `Ready` takes its place.
 
 use api::{
     conditions::{

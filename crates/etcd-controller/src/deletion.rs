@@ -2,11 +2,12 @@
 //!
 //! # Invariants
 //!
-//! - Members leave a cluster whose foreign voters need them for a quorum before their pods stop.
+//! - Members leave a cluster whose foreign voters need them for a quorum before their pods stop. [`foreign_voters`] has
+//!   the exceptions.
 //! - The members' records are deleted after the pods, and before the finalizer is removed. An Etcd that is created
 //!   under the same name must not find what these members have recorded.
 //! - If the Etcd has backups and they are in doubt, its claims are kept whatever the spec says. They may have the only
-//!   copy of the data.
+//!   copy of the data. The annotation `skip-snapshot` waives this.
 //!
 //! # Example
 //!

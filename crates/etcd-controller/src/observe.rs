@@ -12,9 +12,9 @@
 //!
 //! # Example
 //!
-//! Automatic reconciles are off, as under Gardener, and a user edits `storageClass`. The spec is [`ReconcileMode::Deferred`],
-//! and no claims are listed. When the annotation requests a reconcile, the spec is to be applied. Its generation is
-//! new, so the claims are listed, and `plan` can mark those of the old class.
+//! Automatic reconciles are off, as under Gardener, and a user edits `storageClass`. The mode is
+//! [`ReconcileMode::Deferred`], and no claims are listed. When the annotation requests a reconcile, the spec is to be
+//! applied. Its generation is new, so the claims are listed, and `plan` can mark those of the old class.
 
 pub(crate) mod takeover;
 

@@ -9,9 +9,9 @@
 //!
 //! - The layout is safe to apply however many of the actions have succeeded. Otherwise a failed action could, for
 //!   example, delete the pod of a member that still counts for the quorum.
-//! - The parts of one edit are applied in a fixed order, so that nothing is created only to be replaced: the claim
-//!   template, the number of members, their pods together with their [settings](crate::objects::setup), and their
-//!   volumes.
+//! - The parts of one edit are ordered so that no volume is created only to be replaced. New members wait until the
+//!   claim template has the new class or the lower size. Existing volumes are replaced last, when no other action
+//!   restarts, adds or removes members.
 //!
 //! # Example
 //!

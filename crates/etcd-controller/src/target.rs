@@ -3,8 +3,8 @@
 //!
 //! # Invariants
 //!
-//! - Objects are built only from a [`ValidatedCluster`]. Any error leads to [`Target::Keep`], so a bad edit doesn't
-//!   change the running members.
+//! - Objects are built only from a [`ValidatedCluster`]. An error leads to [`Target::Keep`], so a bad edit doesn't
+//!   change the running members. The exception is an error of cert-manager for a spec that was reconciled before.
 //! - This step doesn't fail. The error is part of the target, so that certificates are still renewed, the Etcd can
 //!   still hibernate, and the status reports the error.
 //!

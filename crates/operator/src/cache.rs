@@ -2,8 +2,9 @@
 //!
 //! # Invariants
 //!
-//! - An object that exists must not look absent. Readiness waits for the first complete listing, a broken watch keeps
-//!   its objects, and an object that can't be decoded or is too large is cached as an error.
+//! - An object that exists looks absent only until the watch has reported it. Readiness waits for the first complete
+//!   listing, a broken watch keeps its objects, and an object that can't be decoded or is too large is cached as an
+//!   error.
 //! - The cache is written before a change is passed on, so the reconcile sees the change that has triggered it.
 //! - A filter never hides a deletion or a change of class, and a change during an interruption of the watch isn't lost.
 //!
@@ -13,8 +14,8 @@
 //! # Example
 //!
 //! A controller watches the data of ConfigMaps with [`watch_changes`]. While the API server is away, `a` gets other
-//! data, `b` gets an annotation, and `c` is deleted. The watch then lists all ConfigMaps again, and updates the cache.
-//! When that listing is complete, the stream has `a` and `c`, but not `b`.
+//! data, `b` gets an annotation, and `c` is deleted. The watch's resource version has expired by then, so it lists all
+//! ConfigMaps again, and updates the cache. When that listing is complete, the stream has `a` and `c`, but not `b`.
 
 mod budget;
 mod compression;

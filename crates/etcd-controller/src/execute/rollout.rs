@@ -8,7 +8,8 @@
 //! - Each reconcile replaces at most one outdated pod, and derives that step from the cluster's state. So a rollout
 //!   continues after a crash, and follows a template that changes meanwhile.
 //! - Pods are read from the API server. A cache might lack the last deletion, and a second member would be stopped.
-//! - A pod is only deleted if its successor passes admission in a dry run. Otherwise the member would stay down.
+//! - An outdated pod is only deleted if its successor passes admission in a dry run, or lacks only the quota that the
+//!   old pod frees. Otherwise the member would stay down.
 //! - Only serving pods wait for the maintenance window and the rollout limit. The template may repair a broken pod.
 //!
 //! # Example

@@ -7,10 +7,12 @@
 //! # Invariants
 //!
 //! - A pod reads the settings that were built together with its template ([`files`]). Otherwise an option could name a
-//!   file that only the pods of another template have.
+//!   file that only the pods of another template have. Only while stewards are too old for that do all pods get the
+//!   newest settings.
 //! - From an edit until all members have served with it for a while, the ConfigMap has the setup that served before
 //!   ([`LastServed`]). It is written together with the new settings and before the new template, so a crash can't lose
-//!   it. An edit of a failing cluster starts no such record, because it may be the repair.
+//!   it. An edit of a failing cluster starts no such record, because it may be the repair. A further edit replaces the
+//!   record early if all members serve with the previous one.
 //! - While the Etcd hibernates, the ConfigMap has the setup that served last, for an edit that is made meanwhile.
 //! - A setup that was rolled back isn't applied again while the spec asks for the same one. Otherwise each reconcile
 //!   would take a member down again.
@@ -18,9 +20,9 @@
 //! # Example
 //!
 //! An edit adds a volume, and an option of etcd that names a file in it. The ConfigMap records the old setup, and gets
-//! the new options in files that only pods of the new template read. `main-2` is replaced first, and starts with both
-//! the volume and the option, while `main-0` and `main-1` keep the old options. If etcd crashes in `main-2`, the
-//! template and the options from before the edit are put back.
+//! the new options in files that only pods of the new template read. `main-0` leads, so `main-1` is replaced first. It
+//! starts with both the volume and the option, while `main-0` and `main-2` keep the old options. If etcd crashes in
+//! `main-1`, the template and the options from before the edit are put back.
 
 mod files;
 mod service;

@@ -4,7 +4,8 @@
 //!
 //! - The pod template keeps the old minor version until the cluster is prepared for the new one. Pausing the rollout
 //!   wouldn't be enough: a pod may be created from the template at any time, for example when its node is drained.
-//! - The members never skip a minor version, because etcd only supports clusters of neighboring ones.
+//! - The members never skip a minor version, because etcd only supports clusters of neighboring ones. Both rules need a
+//!   tag that is a version: any other image is applied at once.
 //!
 //! # Example
 //!

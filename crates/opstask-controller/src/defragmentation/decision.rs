@@ -3,7 +3,8 @@
 //! # Invariants
 //!
 //! - An Etcd has at most one automatic task, and the outcome of one is recorded before the next starts.
-//! - No task is created while it would be rejected, or while members join, leave or are recovered.
+//! - A task is created only while `Ready` and `AllMembersReady` are True, since it would be rejected otherwise, and
+//!   never while members join, leave or are recovered.
 //! - A scheduled task starts within [`STARTING_DEADLINE`] of its time, or not at all.
 //!
 //! # Example

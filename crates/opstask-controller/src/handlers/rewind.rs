@@ -11,8 +11,8 @@
 //!   can write until then.
 //! - Nothing is restored before a stored snapshot has every acknowledged write, so that the rewind can be undone.
 //! - The restoring member never changes while the Etcd is locked. Two members could otherwise each make a cluster.
-//! - Until the new cluster serves, a step that keeps failing ends the task within minutes, and so does a stop that
-//!   outlasts its limit ([`limits`]).
+//! - Until the new cluster serves, a step that keeps failing ends the task within minutes, unless it waits for a person
+//!   to put a password back. A stop that outlasts its limit ends the task too ([`limits`]).
 //!
 //! # Example
 //!

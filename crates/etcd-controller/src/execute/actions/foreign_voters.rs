@@ -11,13 +11,13 @@
 //!   without them.
 //!
 //! An annotation waives the last two. Nor do they apply if no steward answers: a broken Etcd can still hibernate, and
-//! is deleted after [`UNREACHABLE_TIMEOUT`].
+//! is deleted after [`UNREACHABLE_TIMEOUT`]. A deletion also goes on after that time if no foreign voter answers.
 //!
 //! # Example
 //!
-//! Etcd `a` has joined `b-0` with `a-0` and `a-1`, and is then deleted. If its pods just stopped, `b-0` would be one
-//! voter of three, without a quorum. So `a-0` and `a-1` are removed first, one in each reconcile, and `b-0` goes on
-//! alone. With three foreign voters that answer, nobody would be removed: three of five are a quorum.
+//! Etcd `a` has joined `b-0` with three members, and is then deleted. If its pods just stopped, `b-0` would be one
+//! voter of four, without a quorum. So the three are removed first, one in each reconcile, and `b-0` goes on alone.
+//! With five foreign voters that answer, nobody would be removed: five of eight are a quorum.
 
 use std::sync::Arc;
 

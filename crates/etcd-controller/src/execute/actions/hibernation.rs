@@ -8,8 +8,9 @@
 //!
 //! # Invariants
 //!
-//! - The pods are only deleted once the final snapshot is stored. The exceptions are an Etcd without a store, the
-//!   annotation that skips the snapshot, and stewards that are too old, which cause a Warning.
+//! - The pods are only deleted once the final snapshot is stored. The exceptions are an Etcd without a store, a cluster
+//!   that has never formed, the annotation that skips the snapshot, and stewards that are too old, which cause a
+//!   Warning.
 //! - If the stop fails or lasts too long, the members serve again: a broken store must not cause a lasting outage.
 //!   [`failed_stop`](crate::model::snapshot_attempts::failed_stop) decides when they are stopped anew.
 //!

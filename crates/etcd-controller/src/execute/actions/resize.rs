@@ -12,7 +12,8 @@
 //! # Example
 //!
 //! `storageCapacity` goes from 10Gi to 20Gi. All three claims are patched, and the StatefulSet is created again with
-//! 20Gi. If the storage class allows no expansion, it keeps 10Gi, and the rest of the edit is still applied.
+//! 20Gi. If the storage class allows no expansion, the claims and the StatefulSet keep 10Gi, and the rest of the edit
+//! is still applied.
 
 use api::{labels::annotation, names, quantity, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;

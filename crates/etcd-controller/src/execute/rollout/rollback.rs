@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! - The earlier setup is forgotten only after all members have served with the new one for [`PROBATION`].
+//! - This module forgets the earlier setup only after all members have served with the new one for [`PROBATION`].
 //! - The failure is written to the ConfigMap before the template is restored. So the next reconcile completes a
 //!   rollback that a crash has interrupted.
 //! - A rollback restores no version of etcd that can't read the members' data, and no template whose Secrets or

@@ -4,7 +4,8 @@
 //! # Invariants
 //!
 //! - A stop that timed out isn't repeated for the same spec and Secrets.
-//! - After any other failure, the members serve at least twice as long as they were stopped.
+//! - After any other failure, the members serve at least twice as long as they were stopped, unless the spec or the
+//!   Secrets change.
 //!
 //! # Example
 //!

@@ -14,9 +14,9 @@
 //! # Example
 //!
 //! A user adds `peerUrlTls` to three members. The configuration becomes `Prepared`, and they restart one at a time.
-//! `main-2` is down, so it stays at that. When `main-2` is back and reports the new hash, the configuration becomes
-//! `On`. Each steward then updates its member's peer URL to `https`, and restarts etcd. Meanwhile the members that
-//! still serve `http` reach the others with their certificates.
+//! `main-2` is down, so the configuration stays `Prepared`. When `main-2` is back and reports the new hash, the
+//! configuration becomes `On`. Each steward then updates its member's peer URL to `https`, and restarts etcd. Meanwhile
+//! the members that still serve `http` reach the others with their certificates.
 
 use api::{
     capability::Capability,

@@ -16,9 +16,9 @@
 //! # Example
 //!
 //! `main-0` has revision 120 and lists three voters, `main-1` has an empty volume, and `main-2` is silent. One voter
-//! with data is no majority, and one silent voter is no quorum, so the recovery may go ahead. If `main-1` were silent
-//! too, it would wait with `MembersUnknown`. If a person chooses `main-0`, and `main-2` then comes back with revision
-//! 121, the task fails with `NewerDataFound`.
+//! with data is no majority, and one silent voter is no quorum, so the recovery may go ahead once it has waited a
+//! minute for `main-2`. If `main-1` were silent too, it would wait with `MembersUnknown`. If a person chooses `main-0`,
+//! and `main-2` comes back with revision 121 before the new cluster is complete, the task fails with `NewerDataFound`.
 
 use std::cmp::Reverse;
 

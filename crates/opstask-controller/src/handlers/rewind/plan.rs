@@ -2,10 +2,10 @@
 //!
 //! # Example
 //!
-//! Three members have stopped cleanly. `main-0` has applied Raft index 71, and the others index 70. `main-0` and
-//! `main-1` are at revision 900, and `main-2` at 899. `main-0` has the highest index, so it has every acknowledged
-//! write. `main-1` may save its database too, if the revision of its users is the same, because entry 71 then has
-//! changed no data. `main-2` lacks a write, and may not.
+//! Three members have stopped cleanly. `main-0` has applied Raft index 71, `main-1` index 70, and `main-2` index 69.
+//! `main-0` and `main-1` are at revision 900, and `main-2` at 899. `main-0` has the highest index, so it has every
+//! acknowledged write. `main-1` may save its database too, if the revision of its users is the same, because entry 71
+//! then has changed no data. `main-2` lacks a write, and may not.
 
 use std::cmp::Reverse;
 

@@ -5,7 +5,8 @@
 //!
 //! # Invariants
 //!
-//! - No database is chosen while an etcd may still accept writes. A member whose node is lost isn't waited for.
+//! - No database is chosen while an etcd may still accept writes. The exception is a member whose node is lost and
+//!   whose steward doesn't answer: it isn't waited for.
 //! - No database is chosen if an etcd that has just served was killed. The others may have its last writes only in
 //!   their WAL.
 //! - A majority of the voters has to report a cleanly closed database of the same cluster.

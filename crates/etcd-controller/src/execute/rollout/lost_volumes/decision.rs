@@ -5,8 +5,8 @@
 //! - A volume is only replaced if a member with the same cluster ID serves. Otherwise it may have the only copy of the
 //!   data. The steward that removes the member also checks that the others have a quorum.
 //! - A volume is only replaced after it has been lost for the configured time: its node may be under repair.
-//! - Volumes are replaced one at a time. The next one waits until the last member serves, unless etcd refuses to let
-//!   that member join.
+//! - Volumes are replaced one at a time. The next one waits until the member that got the previous one serves, unless
+//!   etcd refuses to let that member join.
 //!
 //! # Example
 //!
