@@ -17,8 +17,8 @@
 //!   exception is `startEmptyIfDataLost`, for a single member.
 //! - Backups are restored only if all members report that they have no usable data, so that nothing more can be lost.
 //!   An intact database that is newer than the backups counts as data, even beside a damaged WAL.
-//! - The reason for a wait says that the member has no data only if that is true. The custodian and `druidctl` conclude
-//!   from the reason what is on the volume.
+//! - The reason for a wait says that the member has no usable data only if that is true. The custodian and `druidctl`
+//!   conclude from the reason what is on the volume.
 //!
 //! # Example
 //!

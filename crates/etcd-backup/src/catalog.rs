@@ -14,8 +14,8 @@
 //!   it a restore would silently end earlier.
 //! - No revision is given up unless the caller allows a fallback, and a requested revision is never replaced by
 //!   another.
-//! - A time is refused if the deltas around it are missing, and a later snapshot shows that there may have been writes.
-//!   The last snapshot before that time might not have the state that was asked for.
+//! - Without a fallback, a time is refused if the deltas around it are missing, and a later snapshot shows that there
+//!   may have been writes. The last snapshot before that time might not have the state that was asked for.
 //!
 //! # Example
 //!

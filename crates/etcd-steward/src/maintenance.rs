@@ -9,7 +9,7 @@
 //! - A voter is removed only if the remaining voters have a quorum without it, and a member is defragmented only while
 //!   all members serve. Otherwise maintenance itself could cause an outage. [`crate::member::view`] defines "serves".
 //! - A leader transfers the leadership before it is defragmented or removed, so that writes stall only for the
-//!   transfer.
+//!   transfer. A single member has no successor, and is defragmented as the leader.
 //! - A steward runs one defragmentation, removal, replacement or leadership transfer at a time, because each would
 //!   invalidate the checks of the others. The lock for this is local to the process: it doesn't exclude other stewards.
 //! - No defragmentation of a member starts while the alarm CORRUPT is raised, because it isn't known whose data is

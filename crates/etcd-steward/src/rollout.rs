@@ -9,9 +9,9 @@
 //!   the other's condition and backs off.
 //! - For a new configuration, the followers restart in the order of their ordinals, and the leader last, after a
 //!   leadership transfer. If etcd can't start with the configuration, the others keep waiting for the first member.
-//! - A member that hasn't voted for a minute or more restarts without these checks. The quorum doesn't depend on it,
-//!   and it may need the new configuration to work at all. The same goes for an etcd that refuses its steward's new
-//!   certificate.
+//! - A member that has had no vote for a minute, plus 20 s times its ordinal, restarts for a new configuration without
+//!   these checks. The quorum doesn't depend on it, and it may need the new configuration to work at all. The same goes
+//!   for an etcd that refuses its steward's new certificate.
 //! - etcd serves its peers with the scheme, `http` or `https`, that the cluster has recorded for it. Otherwise they
 //!   can't reach it. See docs/design/0023-switching-peer-tls.md.
 //!

@@ -7,7 +7,7 @@
 //!   copies come from failed attempts, and must not displace the only data that the member has voted on.
 //! - Besides the protected copy, only the newest one is kept. Otherwise repeated failures would fill the volume.
 //! - Links on the volume aren't followed. etcd's container can write to it, and must not be able to make the steward
-//!   disclose or delete its own files.
+//!   disclose or delete files in the steward's container.
 //!
 //! # Example
 //!

@@ -3,7 +3,8 @@
 //! # Invariants
 //!
 //! - An address may lead to any etcd, and a join changes the member list there. So a cluster is accepted only if this
-//!   Etcd has recorded it, if the member that answers is one of this Etcd's, or if the spec names it.
+//!   Etcd has recorded it, if the member that answers is one of this Etcd's, or if the spec names it. While nothing is
+//!   recorded, another member's data of that cluster counts as a record.
 //! - If two clusters qualify equally, neither is chosen. Joining one would take sides in a split brain.
 //!
 //! # Example

@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! - A damaged or forged manifest may stop a restore, but must not send it back to an earlier cluster. That would
-//!   silently bring back data that a restore or a rewind has abandoned.
+//! - A manifest that is rejected as damaged or forged may stop a restore, but must not send it back to an earlier
+//!   cluster. That would silently bring back data that a restore or a rewind has abandoned.
 //! - If the Etcd has snapshots in the store, those of unrelated Etcds are used only if one is requested by name.
 //!
 //! # Example

@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! - Data that was protected by authentication doesn't come back unprotected, unless the user accepts that. Only full
-//!   snapshots have the authentication state, so a restore can silently undo that it was enabled.
+//! - Data that is known to have been protected by authentication doesn't come back unprotected, unless the user accepts
+//!   that. Only full snapshots have the authentication state, so a restore can silently undo that it was enabled.
 //! - Data isn't restored if the stewards are known to have no login for it. They could neither back it up nor manage
 //!   its members.
 //!

@@ -5,7 +5,8 @@
 //!
 //! # Invariants
 //!
-//! - Backups whose newest state is among abandoned revisions are refused. Restoring them would undo a rewind.
+//! - A restore of the newest state is refused if it would end among abandoned revisions, because it would undo a
+//!   rewind.
 //! - Any other mismatch is refused if the restore is strict, and otherwise reported.
 //!
 //! # Example

@@ -3,8 +3,9 @@
 //!
 //! # Invariants
 //!
-//! - A check passes only if this member leads, with a quorum, in the term in which the fence was created. A leader that
-//!   is cut off still reports itself as the leader for a while, so a linearizable read has to prove the quorum.
+//! - A check of [`Fence::Term`] passes only if this member leads, with a quorum, in the term in which the fence was
+//!   created. A leader that is cut off still reports itself as the leader for a while, so a linearizable read has to
+//!   prove the quorum.
 //! - A leader that was elected again fails its old fence, because another owner may have written in between.
 //! - The store doesn't know the term, so one request can race with a change of the leader after its check. An upload
 //!   that wins this race is harmless: it is an intact snapshot of committed revisions, and overwrites nothing.

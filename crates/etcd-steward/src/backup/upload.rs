@@ -3,8 +3,8 @@
 //!
 //! # Invariants
 //!
-//! - The fence is checked after the last byte is sent, and before the object becomes visible. A check at the start
-//!   wouldn't do, because an upload may take hours.
+//! - The fence is checked just before the request that makes the object visible: the only one of a small object, or the
+//!   one that follows the last part of a large one. A check at the start wouldn't do, because an upload may take hours.
 //! - The store's acknowledgment isn't trusted: the object is read back and compared. The exceptions are large full
 //!   snapshots that nobody waits for, and credentials that allow no reading.
 //! - Retries are idempotent, and overwrite nothing. An object of the same name counts as stored if it has the same

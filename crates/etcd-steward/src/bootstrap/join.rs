@@ -3,9 +3,9 @@
 //!
 //! # Invariants
 //!
-//! - A member joins without data only if a linearizable member list shows it as a learner that has never started. Under
-//!   an ID that has run before, it would have forgotten its votes and the entries that it has acknowledged, which
-//!   breaks Raft's safety.
+//! - Except for a late founder, a member joins without data only if a linearizable member list shows it as a learner
+//!   that has never started. Under an ID that has run before, it would have forgotten its votes and the entries that it
+//!   has acknowledged, which breaks Raft's safety.
 //! - In a rejoin, the data is moved aside only after the old entry is removed. A failed removal leaves the data in
 //!   place.
 //! - The cluster is recorded on the volume before etcd writes any of its data there. Otherwise the next start could

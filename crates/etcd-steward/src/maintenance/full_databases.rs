@@ -5,14 +5,16 @@
 //!
 //! # Invariants
 //!
-//! - A defragmentation that has made no room isn't repeated on that ground until the history is compacted again or the
-//!   quota is raised. The data itself is too large then, and each repetition would pause the member for nothing.
+//! - If a defragmentation has made no room, this steward doesn't repeat it merely because the database is full, until
+//!   the history is compacted again or the quota is raised. The data itself is too large, and each repetition would
+//!   pause the member for nothing. Attempts are kept in memory, so another or a restarted steward tries once more.
 //!
 //! # Example
 //!
 //! A database has reached its quota of 2 GiB, its history is compacted at revision 700, and etcd reports no free pages.
-//! It is defragmented anyway, and stays at 2 GiB, so the next attempts skip it. Somebody deletes keys, and the history
-//! is compacted at revision 705. The database is defragmented again, although etcd may still report no free pages.
+//! It is defragmented anyway, and stays at 2 GiB, so this steward's next attempts skip it. Somebody deletes keys, and
+//! the history is compacted at revision 705. The database is defragmented again, although etcd may still report no free
+//! pages.
 
 use etcd_client::ResponseHeader;
 

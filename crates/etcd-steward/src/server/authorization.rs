@@ -5,7 +5,8 @@
 //! # Invariants
 //!
 //! - A member's certificate alone allows no call that changes data or the membership.
-//! - Only the etcd-controller may call `ApplyUsers`, because whoever creates users can read all keys.
+//! - Only the etcd-controller may call `ApplyUsers`, because whoever creates users can read all keys. The exception is
+//!   a test setup without TLS, in which [`Caller::Loopback`] may make any call.
 //! - A forwarded request has no more rights than the forwarding steward claims for the original caller, and only
 //!   requests for snapshots can be forwarded.
 //!

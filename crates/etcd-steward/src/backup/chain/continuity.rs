@@ -5,8 +5,9 @@
 //! - Revisions are never taken as proof. Another cluster reaches the same revisions with other events, and so does this
 //!   cluster after its volumes were reset to an older copy. A restore of such a mixed chain would yield a state that
 //!   never existed.
-//! - A chain is [`Continuity::Own`] only if its manifests name this cluster, and etcd has the event with which it ends.
-//!   A full snapshot at the very beginning of the cluster's history has no such event, and needs none.
+//! - A chain is [`Continuity::Own`] only if the manifest of its full snapshot names this cluster, that of its newest
+//!   delta names no other, and etcd has the event with which it ends. A full snapshot at the very beginning of the
+//!   cluster's history has no such event, and needs none.
 //! - Missing evidence gives [`Continuity::Unproven`]. The caller then begins a new chain, which costs one upload and is
 //!   always correct.
 //!

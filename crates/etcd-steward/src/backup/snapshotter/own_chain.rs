@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! - A chain is continued only if it passes the [`continuity`] check, and the pod's keys open it. In doubt, a full
-//!   snapshot begins a new chain.
+//! - A chain is continued only if it passes the [`continuity`] check, and the pod's keys open it. If that check proves
+//!   nothing, a full snapshot begins a new chain.
 //! - If the chain is ahead of the cluster, the owner fails and stores nothing. The store may have the only copy of
 //!   those revisions.
 //! - Only deltas that a restore would use count as stored. Otherwise their revisions would never be stored again.

@@ -4,7 +4,8 @@
 //! # Invariants
 //!
 //! - A full snapshot with less than half of the expected keys doesn't let retention delete older chains, unless
-//!   somebody has accepted the loss. Otherwise the last backup that has the keys would be deleted.
+//!   somebody has accepted the loss. Otherwise the last backup that has the keys would be deleted. If fewer than 100
+//!   keys are expected, no drop counts as a loss.
 //! - A full snapshot that wasn't compared yet doesn't count as plausible.
 //! - The result isn't stored. Every backup owner derives the same one from the manifests and deltas.
 //!

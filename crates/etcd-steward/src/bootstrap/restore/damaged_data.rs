@@ -10,8 +10,9 @@
 //! # Example
 //!
 //! The WAL of the only member is damaged. Its database is at revision 5,200, and the backups end at 5,000. The database
-//! is of the cluster that the volume records, so it is restored, and the 200 revisions survive. If that finds damaged
-//! pages too, the backups are restored, and the report says that a database up to 5,200 was moved aside.
+//! is of the cluster that the volume records, so it is restored, and the 200 revisions survive. If that restore finds
+//! damaged pages in the database, the backups are restored, and the report says that a database up to 5,200 was moved
+//! aside.
 
 use std::{io, path::Path};
 

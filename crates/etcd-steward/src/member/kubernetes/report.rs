@@ -6,8 +6,8 @@
 //! - The status of the previous process is read before the first write, which would otherwise erase what it recorded.
 //! - Each write uses an optimistic lock. A busy API server may carry out a write long after it has timed out here, and
 //!   must not replace a newer status with it.
-//! - A member without data of its recorded cluster never writes that cluster to a record that was deleted and created
-//!   again. Deleting the records is how a person allows a start without that data.
+//! - A member that has found no usable data of its recorded cluster on its volume never writes that cluster to a record
+//!   that was deleted and created again. Deleting the records is how a person allows a start without that data.
 //!
 //! # Example
 //!

@@ -2,9 +2,9 @@
 //!
 //! # Invariants
 //!
-//! - The member asks only when its own etcd answers, and has applied nearly all entries. etcd itself checks only what
-//!   the leader has sent, and a voter that can't serve may cost the quorum. If authentication hides the learner's
-//!   index, an answer has to suffice.
+//! - The member asks only when its own etcd answers, and has applied nearly all entries. etcd itself checks only how
+//!   much of the log the learner has received, and a voter that can't serve may cost the quorum. If authentication
+//!   hides the learner's index, an answer has to suffice.
 //! - After a promotion, the old data stays protected, and the learner annotation stays set, until a majority lists the
 //!   member as a voter and nobody contradicts. Each member applies the promotion in its own time.
 //!

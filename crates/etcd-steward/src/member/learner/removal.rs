@@ -1,5 +1,5 @@
-//! Decides when the leader's steward removes a learner that has never started. etcd accepts only one learner at a time,
-//! so such a learner keeps all other members from joining.
+//! Decides when the leader's steward removes a learner that has never started. By default, etcd accepts only one
+//! learner at a time, so such a learner keeps all other members from joining.
 //!
 //! # Invariants
 //!
