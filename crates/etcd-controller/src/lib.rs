@@ -82,8 +82,8 @@ pub async fn run_with(
     }
     let copy_grants = copy_grants::run(context.clone(), caches.clone());
     let (users, run_users) = users::start(context.clone(), &config, caches.clone(), Arc::clone(&stewards));
-    let (backup_secrets, wakeups) = backup_secrets::Trigger::new();
-    let read_backup_secrets = backup_secrets::run(&context, config.clone(), caches.etcds.clone(), wakeups);
+    let (backup_secrets, read_backup_secrets) =
+        backup_secrets::start(&context, config.clone(), caches.etcds.clone());
     let reconciler = EtcdController {
         metrics: CertificateMetrics::new(&context.metrics.registry),
         context: context.clone(),

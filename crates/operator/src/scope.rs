@@ -32,7 +32,7 @@ pub(crate) fn first_listing(kind: &str, namespace: Option<&str>) -> String {
 }
 
 /// Waits until the caches have the objects of a namespace. Another one may have been deleted with its Roles.
-pub(crate) async fn listed(readiness: &Readiness, namespace: &str) {
+pub async fn listed(readiness: &Readiness, namespace: &str) {
     let matters = |condition: &str| {
         condition
             .split_once(IN_NAMESPACE)

@@ -22,9 +22,11 @@ use operator::{
     apply::{Applier, Change, hash},
     cache::{everything, watch_filtered},
     reconcile::{self, Guarded, Reconciler},
+    scope::listed,
 };
 use serde_json::json;
 use service::{clock, health::Readiness};
+use tokio::time::{Instant, timeout};
 
 use crate::{
     config::Config,
@@ -49,10 +51,19 @@ const KEYS_INTERVAL: Duration = Duration::from_secs(20);
 const ADDRESS_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Wakes this controller when an Etcd has changed in a way that concerns its Secrets.
+#[derive(Clone)]
 pub(crate) struct Trigger {
     queue: Queue,
-    /// By the Etcd's UID, a hash of the inputs that last woke this controller.
-    seen: PerEtcd<String>,
+    /// By the Etcd's UID.
+    seen: PerEtcd<LastWakeup>,
+}
+
+struct LastWakeup {
+    /// A hash of the inputs that caused the wake-up.
+    inputs: String,
+    /// When the Secrets are to be read again. The timer for that is lost if it fires while the Etcd can't be decoded or
+    /// has another class, so an overdue poll also causes a wake-up.
+    next_poll: Option<Instant>,
 }
 
 impl Trigger {
@@ -65,9 +76,28 @@ impl Trigger {
     pub(crate) fn check(&self, etcd: &Etcd) {
         let inputs = hash(&(etcd.metadata.generation, backup_secrets_inputs(etcd)));
         let uid = etcd.uid().unwrap_or_default();
-        if self.seen.lock().insert(uid, inputs.clone()) != Some(inputs) {
+        let mut seen = self.seen.lock();
+        let is_current = seen.get(&uid).is_some_and(|last| {
+            last.inputs == inputs && last.next_poll.is_none_or(|due| Instant::now() < due)
+        });
+        if !is_current {
+            seen.insert(
+                uid,
+                LastWakeup {
+                    inputs,
+                    next_poll: None,
+                },
+            );
             self.queue.wake(reference(etcd));
         }
+    }
+
+    /// Records when the next poll is due, and returns the action that starts its timer.
+    fn poll_after(&self, etcd: &Etcd, interval: Duration) -> Action {
+        if let Some(last) = self.seen.lock().get_mut(&etcd.uid().unwrap_or_default()) {
+            last.next_poll = Some(Instant::now() + interval);
+        }
+        Action::requeue(interval)
     }
 
     pub(crate) fn forget(&self, etcd: &impl Resource) {
@@ -75,8 +105,13 @@ impl Trigger {
     }
 }
 
-/// Runs until the process shuts down.
-pub(crate) async fn run(context: &Context, config: Config, etcds: Store<Guarded<Etcd>>, wakeups: Wakeups) {
+/// Returns the trigger, and what runs the controller until the process shuts down.
+pub(crate) fn start(
+    context: &Context,
+    config: Config,
+    etcds: Store<Guarded<Etcd>>,
+) -> (Trigger, impl Future<Output = ()>) {
+    let (trigger, wakeups) = Trigger::new();
     // The other controllers don't wait for this cache.
     let readiness = Readiness::default();
     let (tasks, task_changes) = watch_filtered::<EtcdOpsTask, Store<_>, _>(
@@ -86,22 +121,28 @@ pub(crate) async fn run(context: &Context, config: Config, etcds: Store<Guarded<
         trim_task,
         |old, new| old.and_then(relies_on) != relies_on(new),
     );
-    let Some(controller) = wakeups.into_controller(etcds, context).await else {
-        return;
-    };
-    let controller = controller.watches_stream(task_changes, |task| relies_on(&task));
     let reconciler = SecretsReader {
         client: context.client.clone(),
         config,
         tasks,
+        tasks_listed: readiness,
+        trigger: trigger.clone(),
     };
-    reconcile::run("backup-secrets", controller, reconciler, context).await;
+    let run = async move {
+        if let Some(controller) = wakeups.into_controller(etcds, context).await {
+            let controller = controller.watches_stream(task_changes, |task| relies_on(&task));
+            reconcile::run("backup-secrets", controller, reconciler, context).await;
+        }
+    };
+    (trigger, run)
 }
 
 struct SecretsReader {
     client: Client,
     config: Config,
     tasks: Store<Guarded<EtcdOpsTask>>,
+    tasks_listed: Readiness,
+    trigger: Trigger,
 }
 
 #[async_trait]
@@ -112,6 +153,19 @@ impl Reconciler for SecretsReader {
     async fn reconcile(&self, etcd: Arc<Etcd>) -> Result<Action, ReconcileError> {
         if etcd.metadata.deletion_timestamp.is_some() || etcd.is_of_etcd_druid() {
             return Ok(Action::await_change());
+        }
+        // After a restart, the tasks in the status would look finished until the cache has listed them.
+        if etcd
+            .backup_secrets()
+            .is_some_and(|before| !before.read_for_tasks.is_empty())
+        {
+            let namespace = etcd.namespace_any();
+            if timeout(TASK_INTERVAL, listed(&self.tasks_listed, &namespace))
+                .await
+                .is_err()
+            {
+                return Ok(self.trigger.poll_after(&etcd, TASK_INTERVAL));
+            }
         }
         // The tasks are looked up first, because the status promises that the Secrets were read after these tasks
         // began.
@@ -134,15 +188,17 @@ impl Reconciler for SecretsReader {
         {
             refresh_mounts(&self.client, &etcd, .., Change::Updated).await;
         }
-        Ok(if !has_findings && !hibernates_with_store(&etcd) {
-            Action::await_change()
-        } else if !secrets.read_for_tasks.is_empty() {
-            Action::requeue(TASK_INTERVAL)
+        if !has_findings && !hibernates_with_store(&etcd) {
+            return Ok(Action::await_change());
+        }
+        let interval = if !secrets.read_for_tasks.is_empty() {
+            TASK_INTERVAL
         } else if etcd.spec.backup.has_keys() || !secrets.missing.is_empty() {
-            Action::requeue(KEYS_INTERVAL)
+            KEYS_INTERVAL
         } else {
-            Action::requeue(self.config.reread_secrets_after(ADDRESS_INTERVAL))
-        })
+            self.config.reread_secrets_after(ADDRESS_INTERVAL)
+        };
+        Ok(self.trigger.poll_after(&etcd, interval))
     }
 }
 
@@ -227,5 +283,18 @@ mod tests {
         assert!(wakes(&etcd(2, &json!({}))), "the report was removed");
         trigger.forget(&etcd(2, &json!({})));
         assert!(wakes(&etcd(2, &json!({}))), "back from another installation");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overdue_poll_wakes_the_controller() {
+        let ((trigger, mut wakeups), etcd) = (Trigger::new(), etcd(1, &json!({})));
+        trigger.check(&etcd);
+        trigger.poll_after(&etcd, KEYS_INTERVAL);
+        trigger.check(&etcd);
+        assert_eq!(wakeups.take_pending(), 1);
+        tokio::time::advance(KEYS_INTERVAL).await;
+        trigger.check(&etcd);
+        trigger.check(&etcd);
+        assert_eq!(wakeups.take_pending(), 1);
     }
 }
