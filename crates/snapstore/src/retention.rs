@@ -53,7 +53,7 @@ use crate::{
 };
 
 /// Returns a decision for each object of a store: first for the Etcd's own snapshots, chain by chain, then for the
-/// rest. Does no I/O.
+/// rest. A manifest shares the decision for its snapshot, and a snapshot that awaits its manifest gets none. Does no I/O.
 ///
 /// `is_verified` tells whether a full snapshot is known to be good, so that it may replace those before it.
 ///

@@ -37,7 +37,8 @@ pub struct Intent {
 /// How far this member has got with `spec.restoreFrom`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceState {
-    /// No restore of the source is unfinished. If a cluster is recorded, the source was used or wasn't needed.
+    /// If no cluster is recorded, the source may still have to be restored, perhaps after a failed attempt. If one is,
+    /// the source was used or wasn't needed.
     Configured,
     /// A restore of the source has recorded its cluster, but ended before the data was in place. It must be repeated.
     Interrupted,

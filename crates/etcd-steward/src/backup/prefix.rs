@@ -109,7 +109,7 @@ impl PrefixClusters {
         })
     }
 
-    /// Runs [`Self::check_unattributed`] on the newest delta without a manifest, if the delta is so recent that
+    /// Runs [`Self::check_unattributed`] on the newest delta whose cluster no manifest names, if the delta is so recent that
     /// its cluster must be assumed to exist.
     pub(super) async fn check_recent_unattributed(
         &self,

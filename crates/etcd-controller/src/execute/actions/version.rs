@@ -135,7 +135,7 @@ async fn require_no_v2_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersi
 ///
 /// Each member that serves has to be searched. So has a majority of all, because none serves yet after a wake-up. The
 /// remaining members aren't waited for: they have the same Raft log, and the new version may be their repair. Stewards
-/// that are too old to search count as searched.
+/// that are too old to search count as searched. The annotation that skips the snapshot waives the majority.
 fn judge_searches(etcd: &Etcd, wanted: EtcdVersion, searches: &[Search<'_>]) -> Progress {
     let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
     let serves = |pod: &str| {

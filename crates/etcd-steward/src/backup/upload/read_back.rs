@@ -25,7 +25,7 @@ pub(super) async fn confirm(
             };
             (found != *sent).then(different)
         }
-        // The store returned more or fewer bytes than it had listed.
+        // The object has another length than the store has listed, or it can't be decrypted with the present keys.
         Err(error) if error.kind() == ErrorKind::Corrupt => Some(error.to_string()),
         // The credentials may allow writing only. Verification reports that.
         Err(error) if error.kind() == ErrorKind::AccessDenied => return Ok(stored),

@@ -115,7 +115,7 @@ fn is_scheduled(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some())
 }
 
-/// The state of a mounted volume, which is only lost if the steward can't write to it.
+/// The state of a mounted volume. It is lost only if the steward reports that it is read-only; a full one isn't.
 fn volume_in_use(pod: &Pod, record: Option<&EtcdMember>) -> Volume {
     if steward_waits_for(condition::VOLUME_READ_ONLY, pod, record) {
         Volume::Lost("it is mounted read-only".to_owned())
