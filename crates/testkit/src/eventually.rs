@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, anyhow};
 use tokio::time::{Instant, sleep, timeout};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(2);
@@ -14,17 +14,20 @@ pub async fn eventually<T>(check: impl AsyncFn() -> Result<T>) -> Result<T> {
     eventually_within(DEFAULT_TIMEOUT, check).await
 }
 
-/// Repeats a check until it passes, and returns its value. After `limit`, returns its last error. A single check that hangs for
-/// that long fails too.
+/// Repeats a check until it passes, and returns its value. After `limit`, cancels the check that is running, and returns
+/// the last error.
 pub async fn eventually_within<T>(limit: Duration, check: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let begin = Instant::now();
-    loop {
-        let checked = timeout(limit, check()).await;
-        match checked.with_context(|| format!("a check hangs for {limit:?}"))? {
-            Ok(value) => return Ok(value),
-            Err(error) if begin.elapsed() > limit => return Err(error.context(format!("after {limit:?}"))),
+    let (begin, mut last_error) = (Instant::now(), anyhow!("the first check hasn't ended"));
+    let checks = async {
+        loop {
+            match check().await {
+                Ok(value) => return value,
+                Err(error) => last_error = error,
+            }
             // Most checks connect to etcd or read logs, which takes the processors from what is waited for.
-            Err(_) => sleep((begin.elapsed() / 8).clamp(MIN_PAUSE, MAX_PAUSE)).await,
+            sleep((begin.elapsed() / 8).clamp(MIN_PAUSE, MAX_PAUSE)).await;
         }
-    }
+    };
+    let result = timeout(limit, checks).await;
+    result.map_err(|_| last_error.context(format!("after {limit:?}")))
 }

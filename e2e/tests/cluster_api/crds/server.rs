@@ -7,7 +7,7 @@ use kube::{
     api::{Patch, PatchParams, PostParams},
 };
 use serde_json::{Value, json};
-use testkit::eventually::eventually;
+use testkit::eventually::eventually_within;
 
 use super::support;
 
@@ -20,7 +20,10 @@ async fn shows_columns() -> Result<()> {
         let etcd = serde_json::from_value(json!({"metadata": {"name": "main"}, "spec": {"replicas": 3}}))?;
         api.create(&PostParams::default(), &etcd).await?;
         // Where Druid is installed, it writes the status too.
-        eventually(async || check_columns(&client, &api, &namespace).await).await
+        eventually_within(support::CRD_UPDATE_TIMEOUT, async || {
+            check_columns(&client, &api, &namespace).await
+        })
+        .await
     })
     .await
 }
@@ -92,7 +95,7 @@ async fn scales() -> Result<()> {
         ));
         let status = json!({"status": {"replicas": 1, "selector": selector}});
         // Where Druid is installed, it writes the status too.
-        eventually(async || {
+        eventually_within(support::CRD_UPDATE_TIMEOUT, async || {
             api.patch_status("main", &PatchParams::default(), &Patch::Merge(&status))
                 .await?;
             let scale = api.get_scale("main").await?;
@@ -143,7 +146,7 @@ async fn explains_every_field() -> Result<()> {
             );
             Ok(())
         };
-        eventually(published).await?;
+        eventually_within(support::CRD_UPDATE_TIMEOUT, published).await?;
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use kube::{
     api::{DeleteParams, DynamicObject, Patch, PatchParams},
 };
 use serde_json::{Value, json};
-use testkit::eventually::eventually;
+use testkit::eventually::eventually_within;
 
 use super::support;
 
@@ -70,7 +70,7 @@ async fn keeps_stored_objects_editable() -> Result<()> {
         let single_faults = store_refused_cases(&client, &namespace).await?;
 
         support::apply_crds(&client, &[etcd_crd_apart()]).await?;
-        eventually(async || refuses_two_members(&api).await).await?;
+        eventually_within(support::CRD_UPDATE_TIMEOUT, async || refuses_two_members(&api).await).await?;
         change_and_delete(&api, name).await?;
         change_elsewhere(&api, &single_faults).await
     })

@@ -17,6 +17,9 @@ use kube::{
 };
 use serde_json::{Value, json};
 
+/// The API server loads a changed CRD in the background, and must have done so within this time.
+pub(crate) const CRD_UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A client of the API server that `KUBECONFIG` names, which must have the CRDs.
 pub(crate) async fn client() -> Result<Client> {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
