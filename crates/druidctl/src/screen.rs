@@ -241,13 +241,17 @@ fn add_facts(page: &mut Page, report: &Report, now: Timestamp) {
             report.db_size_in_use_bytes,
         ]
         .map(|bytes| or_dash(bytes.map(size)));
+        // Sizes are rounded, and "16Mi of 16Mi" would contradict "102%".
+        let share = if total == quota && percent != 100 {
+            format!("{percent}% of the quota of {quota}")
+        } else {
+            format!("{percent}% of the quota: {total} of {quota}")
+        };
         page.line(&[
             label("Database"),
             tone.of("█".repeat(filled)),
             Tone::Faint.of("░".repeat(GAUGE_WIDTH - filled)),
-            Tone::Plain.of(format!(
-                "  {percent}% of the quota: {total} of {quota}, {used} in use"
-            )),
+            Tone::Plain.of(format!("  {share}, {used} in use")),
         ]);
     }
     if let Some(time) = report.quota_expected_time {

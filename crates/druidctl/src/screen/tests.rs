@@ -78,6 +78,18 @@ fn a_running_recovery_is_the_remedy() {
 }
 
 #[test]
+fn rounded_sizes_do_not_contradict_the_share_of_the_quota() {
+    let mut cluster = healthy();
+    cluster["etcd"]["spec"]["etcd"] = json!({"quota": "2Gi"});
+    cluster["members"][0]["status"]["dbSize"] = json!("2100Mi");
+    let screen = screen_of(&cluster);
+    assert!(
+        screen.contains("102% of the quota of 2Gi, 1.5Gi in use"),
+        "{screen}"
+    );
+}
+
+#[test]
 fn warns_before_the_quota_is_reached() {
     let mut cluster = healthy();
     cluster["etcd"]["spec"]["etcd"] = json!({"quota": "2200Mi"});
