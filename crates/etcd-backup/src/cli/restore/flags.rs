@@ -6,7 +6,7 @@ use etcd_storage::{
     cluster::NewCluster, full::IntegrityOverrides, mvcc::MAX_START_REVISION, schema::MinorVersion,
 };
 use jiff::Timestamp;
-use user_input::time_flags;
+use user_input::time_flags::{self, Point};
 
 use crate::{
     cli::{error::CliError, output::Output, store::StoreArgs},
@@ -112,6 +112,9 @@ pub(super) struct ClusterArgs {
 #[derive(Debug, clap::Args)]
 #[group(multiple = false)]
 pub(super) struct RestorePointArgs {
+    /// Restore the state at a revision, a time like "10m ago", or the end of a snapshot.
+    #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
+    at: Option<Point>,
     /// Restore the state after this revision.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
     revision: Option<i64>,
@@ -125,6 +128,9 @@ pub(super) struct RestorePointArgs {
 
 impl RestorePointArgs {
     pub(super) fn restore_point(&self) -> RestorePoint {
+        if let Some(point) = &self.at {
+            return point.clone().into();
+        }
         match (self.revision, self.time, &self.snapshot) {
             (Some(revision), ..) => RestorePoint::Revision(revision),
             (_, Some(time), _) => RestorePoint::Time(time),
