@@ -3,6 +3,7 @@
 //! steward may be older than the controller.
 
 mod defaults;
+pub mod flags;
 
 use std::collections::BTreeMap;
 

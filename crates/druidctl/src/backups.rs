@@ -5,7 +5,10 @@ use std::sync::Arc;
 use api::{
     capability::Capability,
     retention::Retention,
-    steward::STORE_SECRET_ENV,
+    steward::{
+        STORE_SECRET_ENV,
+        flags::{own_backups_flag, store_flags},
+    },
     v1alpha1::{StoreProvider, StoreSpec},
 };
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -66,7 +69,7 @@ pub(crate) async fn run(connection: &Connection, command: &Command) -> Result<Ou
         }
         Command::Verify { args, all } => {
             let target = connection.etcd(&args.name).await?;
-            let own = target.etcd.uid().map(|uid| format!("--etcd-uid={uid}"));
+            let own = own_backups_flag(&target.etcd);
             let flags = own.into_iter().chain(all.then(|| "--all".to_owned()));
             call(&target, "verify", flags.collect(), args.output).await
         }
@@ -86,10 +89,10 @@ pub(crate) async fn run(connection: &Connection, command: &Command) -> Result<Ou
 }
 
 async fn call(target: &Target, verb: &str, flags: Vec<String>, format: Format) -> Result<Outcome> {
-    let (provider, store) = target.store()?;
+    let (_, store) = target.store()?;
     let mut command = [
         vec!["/etcd-steward".to_owned(), verb.to_owned()],
-        store_flags(provider, store),
+        store_flags(store),
         flags,
     ]
     .concat();
@@ -166,27 +169,6 @@ fn has_store(container: &Container, store: &StoreSpec) -> bool {
     value(STORE_SECRET_ENV) == store.secret_name() && value("STORAGE_CONTAINER") == store.container()
 }
 
-/// Credentials and keys need no flags: the environment of the container names them.
-pub(crate) fn store_flags(provider: StoreProvider, store: &StoreSpec) -> Vec<String> {
-    let mut flags = vec![
-        format!("--store-provider={provider}"),
-        format!("--store-prefix={}", store.portable_prefix()),
-    ];
-    flags.extend(
-        store
-            .container()
-            .map(|container| format!("--store-container={container}")),
-    );
-    flags.extend(
-        store
-            .endpoint_override
-            .as_ref()
-            .map(|url| format!("--store-endpoint={url}")),
-    );
-    flags.extend(store.is_plain_http().then(|| "--allow-http".to_owned()));
-    flags
-}
-
 /// The inputs of the Etcd's retention. The rules themselves are the steward's.
 async fn retention_flags(target: &Target) -> Result<Vec<String>> {
     let retention =
@@ -195,7 +177,7 @@ async fn retention_flags(target: &Target) -> Result<Vec<String>> {
     let members = target.scope.records(Some(&target.etcd.name_any())).await?;
     let members: Vec<_> = members.into_iter().map(Arc::new).collect();
     if Capability::RetainByTime.lacked_by(&members).is_none() {
-        flags.extend(target.etcd.uid().map(|uid| format!("--etcd-uid={uid}")));
+        flags.extend(own_backups_flag(&target.etcd));
         flags.extend(retention.period.is_none().then(|| "--keep-all".to_owned()));
     }
     Ok(flags)

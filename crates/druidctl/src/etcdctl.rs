@@ -4,7 +4,7 @@ use std::io::Read as _;
 
 use api::{
     Namespaced, names,
-    steward::{auth, path, tls},
+    steward::{auth, flags::client_tls_flags, path},
     v1alpha1::Etcd,
 };
 use k8s_openapi::api::core::v1::{EnvVar, EnvVarSource, HostAlias, Pod, SecretKeySelector};
@@ -156,15 +156,11 @@ fn command(endpoint: &str, args: &[String]) -> Vec<String> {
 
 /// The steward's certificate, if the endpoint needs one.
 pub(crate) fn tls_flags(endpoint: &str) -> Vec<String> {
-    let files = [
-        ("cacert", tls::CLIENT_CA),
-        ("cert", tls::CLIENT_CERT),
-        ("key", tls::CLIENT_KEY),
-    ];
-    let needed = files.into_iter().filter(|_| endpoint.starts_with("https:"));
-    needed
-        .map(|(flag, file)| format!("--{flag}={}/{file}", path::CLIENT_TLS))
-        .collect()
+    if endpoint.starts_with("https:") {
+        client_tls_flags()
+    } else {
+        Vec::new()
+    }
 }
 
 fn has_flag(args: &[String], flag: &str) -> bool {

@@ -1,7 +1,14 @@
 //! `druidctl keys`: the steward's verbs of that name, run in a toolbox. So they need the rights that `etcdctl` needs, take nothing
 //! from a member's steward, and work with hibernating Etcds and with stewards of any release.
+//!
+//! The flags aren't shared with the steward's (`etcd-backup/src/cli/keys`). Here the Etcd says what is read, so they
+//! differ in their help and their conflicts, and leave the defaults to the steward. Both parse with [`time_flags`].
 
-use api::{quantity, v1alpha1::Etcd};
+use api::{
+    quantity,
+    steward::flags::{own_backups_flag, store_flags},
+    v1alpha1::Etcd,
+};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use user_input::time_flags::{self, Point};
@@ -204,7 +211,8 @@ impl<'a> Call<'a> {
 
     /// The backups have to reach the `points`, of which `None` is the present.
     async fn on_backups(&self, target: &Target, points: &[Option<&Point>]) -> Result<Outcome> {
-        let (etcd, (provider, store)) = (&target.etcd, target.store()?);
+        let etcd = &target.etcd;
+        let (_, store) = target.store()?;
         let toolbox = backups::toolbox(target, &target.pods().await?).await?;
         if voters(etcd).next().is_some()
             && !points.iter().all(|point| is_stored(etcd, *point))
@@ -214,8 +222,8 @@ impl<'a> Call<'a> {
                 "the newest writes may be missing, because they weren't stored first: {error}"
             ));
         }
-        let mut flags = backups::store_flags(provider, store);
-        flags.extend(etcd.uid().map(|uid| format!("--etcd-uid={uid}")));
+        let mut flags = store_flags(store);
+        flags.extend(own_backups_flag(etcd));
         let cluster = etcd.status.as_ref().and_then(|status| status.cluster_id.as_ref());
         flags.extend(cluster.map(|id| format!("--running-cluster={id}")));
         self.run(target, &toolbox, flags).await

@@ -3,10 +3,9 @@
 use api::{
     capability::Capability,
     retention::Retention,
-    steward::{path::CLIENT_TLS, tls},
+    steward::flags::{client_tls_flags, own_backups_flag},
     v1alpha1::Etcd,
 };
-use kube::ResourceExt as _;
 
 use super::{SCRATCH, image::StewardImage};
 
@@ -50,8 +49,7 @@ impl Command {
     /// [`Self::needs`], or only given if the `image` knows it.
     pub(super) fn flags(&self, etcd: &Etcd, image: &StewardImage<'_>) -> Vec<String> {
         let backup = &etcd.spec.backup;
-        // The prefix may also hold backups of other clusters.
-        let own_backups = etcd.uid().map(|uid| format!("--etcd-uid={uid}"));
+        let own_backups = own_backups_flag(etcd);
         let mut flags = Vec::new();
         match self {
             Self::Compact => {
@@ -82,11 +80,7 @@ impl Command {
                     format!("--endpoints={}", endpoints.join(",")),
                 ]);
                 if *tls {
-                    flags.extend([
-                        format!("--cacert={CLIENT_TLS}/{}", tls::CLIENT_CA),
-                        format!("--cert={CLIENT_TLS}/{}", tls::CLIENT_CERT),
-                        format!("--key={CLIENT_TLS}/{}", tls::CLIENT_KEY),
-                    ]);
+                    flags.extend(client_tls_flags());
                 }
             }
         }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use api::v1alpha1::{StoreProvider, StoreSpec, UnknownStoreProvider};
+use api::{
+    steward::flags::prefixed_store_flags,
+    v1alpha1::{StoreProvider, StoreSpec, UnknownStoreProvider},
+};
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client};
 use user_input::saved_text;
@@ -30,24 +33,16 @@ impl StewardJob {
         store: &JobStore<'_>,
         role: StoreRole,
     ) -> Result<Self, UnknownStoreProvider> {
-        let (spec, provider) = (store.spec, store.spec.provider()?);
-        let container = match (provider, role) {
-            (Some(StoreProvider::Local), StoreRole::Source) => Some(LOCAL_SOURCE),
-            _ => spec.container(),
-        };
-        let prefix = role.name_prefix();
-        for (name, value) in [
-            ("provider", provider.map(StoreProvider::as_str)),
-            ("container", container),
-            ("prefix", Some(spec.portable_prefix())),
-            ("endpoint", spec.endpoint_override.as_deref()),
-        ] {
-            self.args
-                .extend(value.map(|value| format!("--{prefix}store-{name}={value}")));
+        let spec = store.spec;
+        let mut as_mounted = spec.clone();
+        if let (Some(StoreProvider::Local), StoreRole::Source) = (spec.provider()?, role) {
+            as_mounted.container = Some(LOCAL_SOURCE.to_owned());
         }
-        let allow_http = "--allow-http".to_owned();
-        if spec.is_plain_http() && !self.args.contains(&allow_http) {
-            self.args.push(allow_http);
+        for flag in prefixed_store_flags(role.name_prefix(), &as_mounted) {
+            // Two stores may both need `--allow-http`, and the steward refuses a repeated flag.
+            if !self.args.contains(&flag) {
+                self.args.push(flag);
+            }
         }
         self.stores = self
             .stores

@@ -1,12 +1,11 @@
 //! Tries the Etcd's stores with the steward's program, in the trial's pod.
 
-use api::v1alpha1::StoreSpec;
+use api::{steward::flags::store_flags, v1alpha1::StoreSpec};
 use serde::Deserialize;
 
 use super::{Findings, account};
 use crate::{
     adopt::{facts::Facts, obstacles::Reason},
-    backups::store_flags,
     error::Result,
     exec::Program,
     progress::Progress,
@@ -56,12 +55,9 @@ async fn probe(scope: &Scope, pod: &str, store: &StoreSpec, role: Option<&str>) 
     let mut command = ["/etcd-steward", "probe", "--output=json"]
         .map(str::to_owned)
         .to_vec();
-    let provider = store.provider().ok().flatten();
-    command.extend(
-        provider
-            .into_iter()
-            .flat_map(|provider| store_flags(provider, store)),
-    );
+    if matches!(store.provider(), Ok(Some(_))) {
+        command.extend(store_flags(store));
+    }
     command.extend(role.map(str::to_owned));
     let mut output = Vec::new();
     let mut collect = |line: &[u8]| {
