@@ -1,6 +1,9 @@
 //! `druidctl promote`, `replace` and `restart --member`: operations on one member. Decides whether a member's volume
 //! may be deleted.
 //!
+//! The etcd-controller guards its replacements in another way: it has a steward remove the member first, and that
+//! steward checks the quorum. druidctl has no certificate for the stewards, so it judges by what Kubernetes shows.
+//!
 //! # Invariants
 //!
 //! - `replace` deletes a volume only if the other members have a quorum without it, and so have every committed write.
