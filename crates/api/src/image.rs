@@ -1,4 +1,4 @@
-//! Names of container images, and which of them may be pulled.
+//! Names of container images, which of them may be pulled, and how the kubelet says that a pull has failed.
 
 use k8s_openapi::api::core::v1::Container;
 
@@ -22,6 +22,24 @@ pub fn set(container: &mut Container, image: &str) {
     };
     container.image = Some(image.to_owned());
     container.image_pull_policy = Some(policy.to_owned());
+}
+
+/// Splits an image, and drops its digest.
+pub fn repository_and_tag(image: &str) -> Option<(&str, &str)> {
+    image.split('@').next()?.rsplit_once(':')
+}
+
+/// Whether a container that waits for this reason doesn't get its image.
+pub fn is_pull_failure(reason: &str) -> bool {
+    is_lasting_pull_failure(reason) || reason == "RegistryUnavailable"
+}
+
+/// Like [`is_pull_failure`], but without an outage of the registry, which may end by itself.
+pub fn is_lasting_pull_failure(reason: &str) -> bool {
+    matches!(
+        reason,
+        "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" | "InvalidImageName"
+    )
 }
 
 #[cfg(test)]

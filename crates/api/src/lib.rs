@@ -12,6 +12,7 @@ pub mod crd;
 pub mod defragmentation;
 pub mod duration;
 pub mod etcd_options;
+pub mod etcd_version;
 pub mod gardener;
 pub mod image;
 pub mod labels;

@@ -38,9 +38,11 @@ use crate::{
     side_controllers::{backup_secrets, copy_grants, takeover_fleet, users},
 };
 
+pub use api::etcd_version;
+
 pub use crate::{
     config::{Config, Images, NetworkPeers, Takeover},
-    model::{cluster, error, etcd_version, extra_options},
+    model::{cluster, error, extra_options},
     objects::{build, read::dereference},
 };
 

@@ -4,7 +4,6 @@ pub mod cluster;
 pub(crate) mod compat;
 pub(crate) mod config_files;
 pub mod error;
-pub mod etcd_version;
 pub mod extra_options;
 pub(crate) mod operation;
 pub(crate) mod ownership;

@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 use api::{
     capability::Capability,
     conditions::all_members_updated,
+    etcd_version::MemberVersions,
     labels::annotation::OPERATION_RECONCILE,
     v1alpha1::{Condition, Etcd, EtcdMember, IntendedMember},
 };
@@ -33,7 +34,6 @@ use crate::{
     },
     model::{
         error::ReconcileError,
-        etcd_version::MemberVersions,
         operation::{clear, is_observed, observed_generation, requested_operation},
         progress::{Blockage, Progress, RETRY_AFTER},
     },

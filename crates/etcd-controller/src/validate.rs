@@ -12,7 +12,11 @@ mod store;
 pub(crate) mod tls;
 pub(crate) mod version;
 
-use api::{Namespaced, v1alpha1::Etcd};
+use api::{
+    Namespaced,
+    etcd_version::{EtcdVersion, MemberVersions},
+    v1alpha1::Etcd,
+};
 use kube::{Resource as _, ResourceExt as _};
 use operator::{account::add_identity_labels, additions::Additions};
 use serde_json::{Map, Value};
@@ -27,7 +31,6 @@ use crate::{
         },
         compat::{self, portable},
         error::ValidateError,
-        etcd_version::{EtcdVersion, MemberVersions},
         extra_options,
     },
     objects::read::{dereference::Referenced, stateful_set::storage_before},

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::{
+    etcd_version::EtcdVersion,
     labels::{self, annotation::ADOPTED_BY, component},
     names,
     v1alpha1::Etcd,
@@ -149,7 +150,8 @@ impl Cluster {
             .members
             .iter()
             .filter(|member| member.ordinal_in(source).is_some());
-        old.filter_map(|member| member.serving.as_ref()?.version.split('.').nth(1)?.parse().ok())
+        old.filter_map(|member| EtcdVersion::parse(&member.serving.as_ref()?.version))
+            .map(|version| version.minor)
             .collect()
     }
 }

@@ -16,7 +16,8 @@
 use std::{fmt, time::Duration};
 
 use api::{
-    backup_access::BackupAccess, capability::may_have_earlier_keys, labels::annotation, v1alpha1::Etcd,
+    backup_access::BackupAccess, capability::may_have_earlier_keys, etcd_version::EtcdVersion,
+    labels::annotation, v1alpha1::Etcd,
 };
 use kube::ResourceExt as _;
 use operator::cache::decoded;
@@ -33,7 +34,7 @@ use steward_proto::{
 use tokio::time::Instant;
 
 use crate::{
-    model::{etcd_version::EtcdVersion, progress::Progress},
+    model::progress::Progress,
     objects::{context::StepContext, read::backup_secrets::read_backup_secrets},
 };
 

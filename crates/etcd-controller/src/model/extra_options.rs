@@ -7,11 +7,11 @@ mod rules;
 use api::{
     duration::GoDuration,
     etcd_options::{Kind, MANAGED, WITH_FIELD, find},
+    etcd_version::EtcdVersion,
 };
 use serde_json::Value;
 
 pub use self::rules::check;
-use crate::model::etcd_version::EtcdVersion;
 
 /// Why an option can't be set. Each message is printed after the option's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

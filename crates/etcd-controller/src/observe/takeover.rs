@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use api::{
     Namespaced,
+    etcd_version::{EtcdVersion, MemberVersions},
     labels::annotation::{ALLOW_UPGRADE, USE_DEFAULT_VERSION},
     names,
     takeover::{Operator, STOPPED_AFTER, object_name, taken_over},
@@ -45,10 +46,7 @@ use self::{
     record::{Phase, Record},
 };
 use crate::{
-    model::{
-        error::ReconcileError,
-        etcd_version::{EtcdVersion, MemberVersions},
-    },
+    model::error::ReconcileError,
     objects::{
         context::StepContext,
         read::{dereference::dereference, pods::list_pods, stateful_set::has_template_of_etcd_druid},

@@ -15,7 +15,13 @@
 
 mod decision;
 
-use api::{conditions::member_fault::IMAGE_NOT_PULLED, names::ETCD_CONTAINER, v1alpha1::Etcd};
+use api::{
+    conditions::member_fault::IMAGE_NOT_PULLED,
+    etcd_version::{EtcdVersion, MemberVersions},
+    image::repository_and_tag,
+    names::ETCD_CONTAINER,
+    v1alpha1::Etcd,
+};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PodSpec};
 
 pub(crate) use self::decision::VersionStep;
@@ -24,7 +30,6 @@ use super::Action;
 use crate::{
     model::{
         cluster::Layout,
-        etcd_version::{EtcdVersion, MemberVersions, repository_and_tag},
         extra_options::convert,
         pending_update::{Due, next_window},
     },

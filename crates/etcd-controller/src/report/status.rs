@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
     conditions::{all_members_ready, ready},
+    etcd_version::EtcdVersion,
     labels, names,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberRef, LastError, LastOperation, LastOperationState,
@@ -22,7 +23,6 @@ use crate::{
     execute::rollout::obstacle::{POD_REFUSED, ROLLOUT_BLOCKED},
     model::{
         error::ReconcileError,
-        etcd_version::EtcdVersion,
         operation::is_observed,
         progress::{Blockage, FAULT_GRACE_PERIOD, Progress, START_GRACE_PERIOD},
     },

@@ -1,8 +1,9 @@
 //! The versions and images that the code, the chart and the tests name.
 
+use api::etcd_version::EtcdVersion;
 use serde_json::Value;
 
-use crate::{Images, model::etcd_version::EtcdVersion};
+use crate::Images;
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR"))).unwrap()

@@ -1,10 +1,9 @@
 //! Whether the members can change to another version of etcd. They do so one after the other, so two versions have to
 //! work together, and etcd only supports that for neighboring minor versions.
 
-use crate::model::{
-    error::ValidateError,
-    etcd_version::{EtcdVersion, MemberVersions},
-};
+use api::etcd_version::{EtcdVersion, MemberVersions};
+
+use crate::model::error::ValidateError;
 
 /// The first patch releases that can work together with the next minor version. Earlier ones of 3.5 make learners of
 /// voters (etcd-io/etcd#19557), and bring members back that were removed (etcd-io/etcd#20967). Those of 3.6 are

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::{
+    image::is_lasting_pull_failure,
     names::{self, ETCD_CONTAINER, INSTALL_CONTAINER, STEWARD_CONTAINER},
     quantity,
     steward::path,
@@ -38,14 +39,6 @@ const START_TIMEOUT: Duration = Duration::from_mins(3);
 const SCHEDULING_TIMEOUT: Duration = Duration::from_secs(30);
 /// Events have no order that a watch of the pod would follow, so both are read again.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The reasons for which a container goes on waiting until somebody changes something.
-const HOPELESS: [&str; 5] = [
-    "CreateContainerConfigError",
-    "ErrImageNeverPull",
-    "ErrImagePull",
-    "ImagePullBackOff",
-    "InvalidImageName",
-];
 const VOLUME: &str = "druid-trial";
 
 /// Runs the pod, and tries the stores from it. The pod is deleted with its Etcd.
@@ -201,7 +194,7 @@ pub(in crate::adopt) fn failure(pod: &Pod, events: &[Event], age: Duration) -> O
     let has_ended = pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Failed");
     let mut waiting =
         containers(pod).filter_map(|status| status.state.as_ref()?.waiting.as_ref()?.reason.as_deref());
-    if has_ended || waiting.any(|reason| HOPELESS.contains(&reason)) {
+    if has_ended || waiting.any(is_hopeless) {
         return Some(obstacle(pod).unwrap_or_else(|| "a container has failed".to_owned()));
     }
     let has = |reason: &str| events.iter().any(|event| event.reason.as_deref() == Some(reason));
@@ -224,6 +217,11 @@ pub(in crate::adopt) fn failure(pod: &Pod, events: &[Event], age: Duration) -> O
         SCHEDULING_TIMEOUT
     };
     (age >= limit).then(|| format!("after {limit:?}: {}", state(pod, events)))
+}
+
+/// Whether a container that waits for this reason goes on waiting until somebody changes something.
+fn is_hopeless(reason: &str) -> bool {
+    is_lasting_pull_failure(reason) || reason == "CreateContainerConfigError"
 }
 
 fn state(pod: &Pod, events: &[Event]) -> String {

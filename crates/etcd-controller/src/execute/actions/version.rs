@@ -18,6 +18,7 @@
 use api::{
     Namespaced,
     capability::Capability,
+    etcd_version::{EtcdVersion, MemberVersions},
     labels::annotation::SKIP_SNAPSHOT,
     names,
     quorum::majority,
@@ -38,7 +39,6 @@ use crate::{
     execute::snapshot::{Purpose, require_snapshot, while_snapshot_runs},
     model::{
         cluster::Layout,
-        etcd_version::{EtcdVersion, MemberVersions},
         progress::Progress,
         raft_snapshots::{RaftSnapshotProgress, RaftSnapshots},
     },

@@ -22,7 +22,12 @@ mod sources;
 
 use std::time::Duration;
 
-use api::{AppliedState, names::ETCD_CONTAINER, v1alpha1::Etcd};
+use api::{
+    AppliedState,
+    etcd_version::{EtcdVersion, MemberVersions},
+    names::ETCD_CONTAINER,
+    v1alpha1::Etcd,
+};
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Pod},
@@ -34,11 +39,7 @@ use tracing::warn;
 use self::decision::failure;
 use crate::{
     execute::apply::setup::{read, rewrite_config, rewrite_set},
-    model::{
-        error::ReconcileError,
-        etcd_version::{EtcdVersion, MemberVersions},
-        pending_update::is_marked,
-    },
+    model::{error::ReconcileError, pending_update::is_marked},
     objects::{
         context::StepContext,
         read::{pods::list_pods, stateful_set::replicas},

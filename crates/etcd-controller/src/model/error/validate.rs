@@ -1,8 +1,9 @@
 //! Errors in the spec of an Etcd, or in the Secrets that it names.
 
+use api::etcd_version::EtcdVersion;
 use service::{Reason, Retry};
 
-use crate::model::{etcd_version::EtcdVersion, extra_options::OptionError};
+use crate::model::extra_options::OptionError;
 
 /// Why an Etcd can't be built.
 #[derive(Debug, thiserror::Error)]

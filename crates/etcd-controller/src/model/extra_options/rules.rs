@@ -2,11 +2,10 @@
 //! parsers of single options. They are checked before a configuration reaches the pods, because any restart of etcd
 //! loads it. A test compares them with each version of etcd. Pure.
 
-use api::{duration::GoDuration, steward::path};
+use api::{duration::GoDuration, etcd_version::EtcdVersion, steward::path};
 use serde_json::{Map, Value};
 
 use super::OptionError;
-use crate::model::etcd_version::EtcdVersion;
 
 type Options = Map<String, Value>;
 

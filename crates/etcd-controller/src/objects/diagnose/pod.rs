@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::conditions::member_fault;
+use api::{conditions::member_fault, image::is_pull_failure};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use kube::ResourceExt as _;
@@ -15,14 +15,6 @@ use crate::{
     objects::read::pods::{container_statuses, pod_condition},
 };
 
-/// The kubelet's reasons for a container whose image it doesn't get.
-const PULL_FAILURES: [&str; 5] = [
-    "ErrImagePull",
-    "ImagePullBackOff",
-    "ErrImageNeverPull",
-    "InvalidImageName",
-    "RegistryUnavailable",
-];
 const PULL_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long a pod may wait for its volume or its node, or overrun its termination, before that is a fault.
 const GRACE_PERIOD: Duration = Duration::from_secs(25);
@@ -106,7 +98,7 @@ fn container_fault(pod: &str, container: &ContainerStatus) -> Option<Blockage> {
     match reason {
         "PodInitializing" | "ContainerCreating" => None,
         "CrashLoopBackOff" => Some(crash(pod, &container.name, last_exit?)),
-        _ if PULL_FAILURES.contains(&reason) => {
+        _ if is_pull_failure(reason) => {
             // Between its attempts, the kubelet repeats the error with a prefix. The status must not alternate.
             let cause = excerpt(message.rsplit("ErrImagePull: ").next()?);
             Some(Blockage {
@@ -128,7 +120,7 @@ pub(crate) fn has_failed_to_pull(pod: &Pod, image: &str, now: Timestamp) -> bool
             .state
             .as_ref()
             .and_then(|state| state.waiting.as_ref()?.reason.as_deref());
-        container.image == image && reason.is_some_and(|reason| PULL_FAILURES.contains(&reason))
+        container.image == image && reason.is_some_and(is_pull_failure)
     };
     container_statuses(pod).any(is_waiting)
         && has_lasted(pod.metadata.creation_timestamp.as_ref(), PULL_TIMEOUT, now)

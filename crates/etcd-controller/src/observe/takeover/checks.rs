@@ -2,6 +2,7 @@
 //! condition `TakenOver`. Pure.
 
 use api::{
+    etcd_version::{EtcdVersion, MemberVersions},
     labels::{
         self,
         annotation::{DISABLE_RUNTIME_COMPONENTS, SUSPEND_SPEC_RECONCILE},
@@ -21,7 +22,6 @@ use serde_json::{Map, Value};
 use super::record::{Phase, Record};
 use crate::{
     model::{
-        etcd_version::{EtcdVersion, MemberVersions},
         operation::{is_observed, is_suspended},
         pending_update::has_outdated_pods,
     },

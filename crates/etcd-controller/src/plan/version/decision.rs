@@ -1,9 +1,8 @@
 //! Decides how the members change to another minor version of etcd. Pure.
 
-use crate::model::{
-    etcd_version::{EtcdVersion, MemberVersions},
-    raft_snapshots::RaftSnapshots,
-};
+use api::etcd_version::{EtcdVersion, MemberVersions};
+
+use crate::model::raft_snapshots::RaftSnapshots;
 
 /// Before an update to this minor version of etcd 3 or a later one, running members have to check or prepare their
 /// data.

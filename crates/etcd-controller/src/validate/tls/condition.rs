@@ -5,6 +5,7 @@ use std::ops::Range;
 use api::{
     Namespaced,
     conditions::tls_ready as condition,
+    etcd_version::EtcdVersion,
     names,
     v1alpha1::{Condition, ConditionStatus, Etcd, find_condition},
 };
@@ -12,10 +13,7 @@ use jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use crate::{
-    model::{
-        cluster::{RotationStep, Tls},
-        etcd_version::EtcdVersion,
-    },
+    model::cluster::{RotationStep, Tls},
     objects::read::{
         certificate_sources::{
             CertificateSource, PortSources, ValueSource, of_client_port, of_peer_port, of_steward_port,

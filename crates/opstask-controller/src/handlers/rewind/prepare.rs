@@ -2,6 +2,7 @@
 //! requested point. `Lock` checks the consent, and orders the members to stop.
 
 use api::{
+    etcd_version::EtcdVersion,
     names,
     v1alpha1::{Recovery, RecoveryPhase, RecoverySource, RewindLoss},
 };
@@ -177,7 +178,7 @@ impl Run<'_> {
         let mut names: Vec<_> = passed.map(|(member, _)| member.name.clone()).collect();
         // During a change of version, the earliest etcd should restore: it couldn't join a cluster that a later one has
         // made.
-        names.sort_by_key(|name| self.minor_version_of(name).unwrap_or(u32::MAX));
+        names.sort_by_key(|name| self.version_of(name).map_or(u32::MAX, |version| version.minor));
         if names.is_empty() {
             let causes: Vec<_> = checks.into_iter().filter_map(Result::err).collect();
             let message = format!("no member can write to the store: {}", causes.join("; "));
@@ -189,13 +190,13 @@ impl Run<'_> {
         })
     }
 
-    fn minor_version_of(&self, member: &str) -> Option<u32> {
+    fn version_of(&self, member: &str) -> Option<EtcdVersion> {
         let mut records = self.context.members.iter();
         let status = records
             .find(|record| record.name_any() == member)?
             .status
             .as_ref()?;
-        status.etcd_version.as_ref()?.split('.').nth(1)?.parse().ok()
+        EtcdVersion::parse(status.etcd_version.as_deref()?)
     }
 
     /// The size of the member's database if it can write to the store, or else why it can't.

@@ -2,8 +2,12 @@
 
 use std::{fmt, sync::Arc};
 
-use api::v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus};
 use kube::ResourceExt as _;
+
+use crate::{
+    image::repository_and_tag,
+    v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus},
+};
 
 /// Major, minor and patch version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,11 +64,6 @@ impl EtcdVersion {
     fn matches_tag(self, tag: Self) -> bool {
         self == tag || self.release() == tag
     }
-}
-
-/// Splits an image, and drops its digest.
-pub(crate) fn repository_and_tag(image: &str) -> Option<(&str, &str)> {
-    image.split('@').next()?.rsplit_once(':')
 }
 
 /// What the members of a cluster have last reported about their versions.
