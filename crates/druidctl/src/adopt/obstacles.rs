@@ -17,7 +17,6 @@ pub(super) mod leftovers;
 mod network;
 mod tls;
 
-use api::etcd_version::EtcdVersion;
 use kube::ResourceExt as _;
 use serde::Serialize;
 use serde_json::json;
@@ -253,16 +252,23 @@ fn of_member(facts: &Facts, cluster: &Cluster, member: &Member) -> Option<Obstac
 
 /// The old members must all run one minor version, from 3.5 on, and the tag of the Etcd's image must name the same.
 fn of_version(facts: &Facts, cluster: &Cluster) -> Option<Obstacle> {
+    let numbers = |text: &str| -> Vec<u32> {
+        let text = text
+            .trim_start_matches('v')
+            .split(['-', '+', '_'])
+            .next()
+            .unwrap_or_default();
+        text.split('.').map_while(|number| number.parse().ok()).collect()
+    };
     let minors = cluster.minor_versions(&facts.source);
     let (minor, image) = (*minors.first()?, facts.etcd.spec.etcd_image().unwrap_or_default());
+    let tag = numbers(image.split('@').next()?.rsplit(':').next()?);
     if minors.len() > 1 || minor < 5 {
         let remedy = format!("Bring all of them to one minor version, from 3.5 on, or {BY_SNAPSHOT}.");
         return Some(Reason::Version.because(format!("old members run etcd 3.{minor}"), remedy));
     }
     let least = if minor == 5 { MIN_PATCH_OF_3_5 } else { 0 };
-    let image_fits = EtcdVersion::of_image(image)
-        .is_some_and(|tag| tag.minor == minor && tag.patch.is_none_or(|patch| patch >= least));
-    (!image_fits).then(|| {
+    (!tag.starts_with(&[3, minor]) || tag.get(2).is_some_and(|patch| *patch < least)).then(|| {
         Reason::Version.because(
             format!(
                 "the new members need etcd 3.{minor}, from 3.{minor}.{least} on, and the image is {image:?}"
