@@ -1,5 +1,5 @@
 //! Shared code of the scenarios: namespaces, manifests, waiting for conditions, etcdctl in pods, stores,
-//! certificates, a client that writes all the time, and an API server without a cluster.
+//! certificates, the steps of chaos tests, and an API server without a cluster.
 
 #![allow(missing_debug_implementations, reason = "only tests use this crate")]
 
@@ -7,6 +7,8 @@ pub mod accounts;
 pub mod api_server;
 pub mod audit;
 pub mod authority;
+pub mod chaos;
+pub mod client;
 pub mod controllers;
 pub mod edits;
 pub mod etcdctl;
@@ -16,7 +18,6 @@ pub mod interruptions;
 pub mod namespace;
 pub mod network;
 pub mod node;
-pub mod probe;
 pub mod quiet;
 pub mod quorum_loss;
 pub mod simulation;
@@ -29,8 +30,8 @@ pub mod tasks;
 pub mod tenant;
 pub mod tls;
 pub mod users;
+pub mod writer;
 
 mod diagnosis;
 
 pub use namespace::TestNamespace;
-pub use probe::WriteProbe;

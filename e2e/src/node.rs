@@ -30,6 +30,13 @@ pub async fn lose_node_of_follower(ns: &TestNamespace) -> anyhow::Result<()> {
     result
 }
 
+/// The name of the member whose pod is on a node.
+pub async fn member_on(ns: &TestNamespace, node: &str) -> anyhow::Result<String> {
+    let pods = ns.pods("t1").await?;
+    let pod = pods.iter().find(|pod| json!(pod.spec)["nodeName"] == node);
+    Ok(pod.with_context(|| format!("no member is on {node}"))?.name_any())
+}
+
 /// Sets the network link of a node `down` or `up`. The first node has none.
 pub async fn set_link(node: &str, state: &str) -> anyhow::Result<()> {
     execute("ip", &["link", "set", &format!("druid-{node}"), state]).await

@@ -143,7 +143,7 @@ impl SlowStore {
     /// keys.
     pub async fn check(&mut self, writer: Writer) -> anyhow::Result<()> {
         self.proxy.limit_total_upload(u64::MAX);
-        let (last, _) = writer.stop().await?;
+        let last = writer.stop().await?;
         self.wait_until_stored(last).await?;
         let names = self.names().await?;
         let oldest = names.iter().find(|name| name.kind == SnapshotKind::Full);

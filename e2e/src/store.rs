@@ -1,8 +1,14 @@
 //! The stores for backups.
 
-use std::{collections::BTreeMap, fs, net::SocketAddr, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    net::SocketAddr,
+    path::PathBuf,
+};
 
 use anyhow::Context as _;
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use serde_json::{Map, Value, json};
 use snapstore::{Environment, Listing, Provider, StoreConfig};
@@ -198,5 +204,24 @@ impl TestNamespace {
         // A restore raises the revision with a record that has no key.
         keys.retain(|_, record| record["key"] != "");
         Ok(keys)
+    }
+
+    /// The keys that a restore of the newest backups has, as text.
+    pub async fn restored_key_names(&self, store: Store) -> anyhow::Result<BTreeSet<String>> {
+        let mut keys = BTreeSet::new();
+        for record in self.restored_keys(store, None).await?.values() {
+            let key = BASE64_STANDARD.decode(record["key"].as_str().context("a key")?)?;
+            keys.insert(String::from_utf8(key)?);
+        }
+        Ok(keys)
+    }
+
+    /// Fails unless a restore has exactly the keys that [`Self::fill`] or [`Self::put_keys`] writes for this prefix and count.
+    pub async fn check_restored_keys(&self, store: Store, prefix: &str, count: usize) -> anyhow::Result<()> {
+        let found = self.restored_key_names(store).await?;
+        let wanted = (0..count).map(|number| format!("{prefix}{number}")).collect();
+        let wrong: Vec<_> = found.symmetric_difference(&wanted).collect();
+        anyhow::ensure!(wrong.is_empty(), "the backups in {store:?} differ in {wrong:?}");
+        Ok(())
     }
 }

@@ -15,15 +15,16 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use snapstore::SnapshotKind;
-use testkit::machine::execute;
+use testkit::{machine::execute, writer::Writer};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
+    client::{client_address, connect_when_served},
     namespace::{WAIT_TIMEOUT, etcd, has, has_no_errors},
-    probe::{client_address, connect_when_served},
     store::Store,
     tls::{tls, value},
+    writer::Endpoint,
 };
 
 const GUIDE: &str = include_str!("../../docs/usage/migration.md");
@@ -144,21 +145,16 @@ impl MovingEtcd {
 
     async fn move_under_writer(&self, heading: &str, goes_back: bool) -> Result<()> {
         let before = self.membership().await?;
-        let probe = self.writer().await?;
+        let writer = self.writer().await?;
         self.follow(heading).await?;
         let pods = self.ns.pods("t1").await?;
         if pods.len() > 1 {
-            probe.stop().await?;
+            writer.stop_and_check().await?;
         } else {
-            // An only member is down meanwhile. Each write raises the key's version.
-            let acknowledged = probe.finish().await?;
-            let found = self.probe_version().await?;
-            ensure!(
-                found >= i64::from(acknowledged),
-                "{found} of {acknowledged} writes"
-            );
+            // An only member is down meanwhile.
+            writer.stop().await?;
+            writer.check_durability().await?;
         }
-        self.client().await?.delete("/probe", None).await?;
         ensure!(
             pods.iter().all(|pod| is_pod_of_etcd_druid(pod) == goes_back),
             "{pods:?}"
@@ -181,14 +177,9 @@ impl MovingEtcd {
         Ok(())
     }
 
-    pub async fn writer(&self) -> Result<WriteProbe> {
-        WriteProbe::start_at(&self.ns, self.client_url().await?, self.tls.clone()).await
-    }
-
-    /// How many writes of a [`Self::writer`] the cluster has.
-    pub async fn probe_version(&self) -> Result<i64> {
-        let answer = self.client().await?.get("/probe", None).await?;
-        Ok(answer.kvs().first().context("the probe's key is gone")?.version())
+    pub async fn writer(&self) -> Result<Writer> {
+        let endpoint = Endpoint::Url(self.client_url().await?, self.tls.clone().map(Box::new));
+        self.ns.start_writer_at(endpoint).await
     }
 
     #[expect(clippy::disallowed_methods, reason = "the member has just served a linearizable read")]

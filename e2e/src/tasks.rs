@@ -18,8 +18,8 @@ use testkit::machine::execute;
 
 use crate::{
     TestNamespace,
+    client::{client_address, connect_when_served},
     namespace::{etcd, example, has},
-    probe::{client_address, connect_when_served},
     store::state_dir,
 };
 

@@ -33,8 +33,9 @@ pub async fn writes_go_on(mebibytes: usize) -> anyhow::Result<Duration> {
     let term = rig.term().await?;
     let writer = Writer::start(&rig, Duration::from_millis(50)).await?;
     let (status, answer) = rig.members[leader].call("POST", DEFRAGMENT).await?;
-    writer.wait_for_writes(&rig, 5).await?;
-    let (_, gap) = writer.stop().await?;
+    writer.wait_for_writes(5).await?;
+    writer.stop().await?;
+    writer.check_durability().await?;
     ensure!(
         status == 200 && answer["state"] == "Succeeded",
         "{status}: {answer}"
@@ -46,7 +47,7 @@ pub async fn writes_go_on(mebibytes: usize) -> anyhow::Result<Duration> {
     let elections = rig.term().await? - term;
     ensure!(elections <= 1, "{elections} elections");
     check_order(&rig)?;
-    Ok(gap)
+    Ok(writer.take_outages().longest_gap)
 }
 
 /// Checks in etcd's logs that each member was defragmented, none while it led, and no two at the same time.

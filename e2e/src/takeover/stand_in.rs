@@ -33,7 +33,7 @@ use tokio::{
 };
 
 use super::MovingEtcd;
-use crate::{TestNamespace, accounts::client_as, namespace::has, probe::connect};
+use crate::{TestNamespace, accounts::client_as, client::connect, namespace::has};
 
 /// Druid looks at a cluster of etcd 3.5, takes it over, and hands it back as it was.
 pub async fn there_and_back(ns: TestNamespace, replicas: u32, has_tls: bool) -> Result<()> {
@@ -102,7 +102,7 @@ pub async fn start(etcd: &MovingEtcd, version: &str) -> Result<JoinSet<()>> {
 }
 
 async fn renew(etcd: &MovingEtcd, config: &Config, pod: &Pod) -> Result<()> {
-    let address = crate::probe::pod_address(pod).context("no address")?;
+    let address = crate::client::pod_address(pod).context("no address")?;
     let url = format!("{}://{address}:2379", etcd.scheme());
     let status = connect(&[url], etcd.tls.clone()).await?.status().await?;
     let header = status.header().context("a header")?;

@@ -8,8 +8,8 @@ use api::{
 };
 use e2e::{
     TestNamespace,
+    client::{client_address, connect_when_served},
     namespace::{etcd, has, run},
-    probe::{client_address, connect_when_served},
     store::Store,
 };
 use k8s_openapi::api::batch::v1::Job;

@@ -3,26 +3,21 @@
 
 #![allow(clippy::print_stdout, reason = "the result of each seed is printed")]
 
-mod checkers;
-mod controllers;
-mod history;
-mod mistake;
-mod observer;
-mod run;
 mod schedule;
-mod writer;
 
 use std::time::Instant;
 
 use anyhow::ensure;
-use e2e::namespace;
+use e2e::{
+    TestNamespace,
+    chaos::{Controllers, Run},
+    edits::{Edit, TestEtcd},
+    namespace,
+};
 use futures::{StreamExt as _, stream};
-use testkit::machine::setting;
+use testkit::{machine::setting, writer::WriterOptions};
 
-use self::{controllers::Controllers, run::Run, schedule::Schedule};
-
-/// The name of the Etcd in the namespace of each run.
-const ETCD: &str = "t1";
+use self::schedule::Schedule;
 
 /// Makes `SHAKE_RUNS` runs with the seeds from `SHAKE_SEED` on, `SHAKE_PARALLEL` at a time.
 #[tokio::test(flavor = "multi_thread")]
@@ -47,8 +42,7 @@ async fn run_seed(seed: u64, controllers: Controllers) -> (u64, bool) {
     let (schedule, begin) = (Schedule::from_seed(seed), Instant::now());
     println!("seed {seed}: {schedule:?}");
     let result = namespace::run(&format!("shake-{seed}"), |ns| async move {
-        let run = Run::start(ns, schedule.replicas, controllers).await?;
-        let writes = run.execute(&schedule.steps).await?;
+        let writes = Box::pin(shake(ns, &schedule, controllers)).await?;
         println!("seed {seed}: {writes} writes in {:.0?}: ok", begin.elapsed());
         Ok(())
     })
@@ -57,4 +51,20 @@ async fn run_seed(seed: u64, controllers: Controllers) -> (u64, bool) {
         println!("seed {seed}: violation: {error:#}");
     }
     (seed, result.is_ok())
+}
+
+/// Returns the number of acknowledged writes, or the first violation.
+async fn shake(ns: TestNamespace, schedule: &Schedule, controllers: Controllers) -> anyhow::Result<usize> {
+    let mut etcd = TestEtcd::new(ns).await?;
+    etcd.start(&[Edit::Replicas(schedule.replicas)]).await?;
+    let mut run = Run::start(etcd, WriterOptions::KEEP_CONNECTION)
+        .await?
+        .with_controllers(controllers);
+    let observer = run.observer();
+    tokio::select! {
+        taken = Box::pin(run.take_all(&schedule.steps)) => taken?,
+        Err(violation) = Box::pin(observer.watch()) => return Err(violation),
+    }
+    run.finish().await?;
+    Ok(run.writer.count())
 }

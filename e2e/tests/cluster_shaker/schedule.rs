@@ -1,11 +1,13 @@
-//! The steps that a seed chooses.
+//! The steps that a seed chooses. The patches in e2e/mutants/cluster name seeds, so each has to keep its steps.
 
 use std::time::Duration;
 
-use e2e::{controllers::CONTROLLERS, edits::Edit};
+use e2e::{
+    chaos::{Fault, Mistake, Step, Task, Turn, Waking},
+    controllers::CONTROLLERS,
+    edits::Edit,
+};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
-
-use crate::mistake::Mistake;
 
 #[derive(Debug)]
 pub(crate) struct Schedule {
@@ -13,81 +15,6 @@ pub(crate) struct Schedule {
     pub(crate) replicas: u8,
     /// Each step with the pause before it. Most steps don't wait for the one before.
     pub(crate) steps: Vec<(Duration, Step)>,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Step {
-    Edit(Edit),
-    /// A bad edit, a fault while it is in the spec, and the edit that takes it back.
-    Mistake(Mistake, Fault),
-    Task(Task),
-    Fault(Fault),
-    Hibernate(Waking),
-    /// Deletes the running Etcd, and creates it again on its volumes.
-    CreateAgain,
-    Turn(Turn),
-}
-
-/// A turn in the life of a cluster that changes what a restore needs, or what it must give.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Turn {
-    /// A key gets a short lease.
-    Lease,
-    AddUsers,
-    /// Retention keeps as little as it can.
-    ShortenRetention,
-    /// A new key for encryption takes the place of all others.
-    ReplaceKey,
-    ChangeStore,
-    LowerQuota,
-    /// The member of another Etcd joins, and that Etcd is deleted again.
-    Join,
-    Rewind,
-    LoseVolume,
-    /// After a rewind, the Etcd is created again on its volumes from before.
-    VolumesComeBack,
-}
-
-impl Turn {
-    const ALL: [Self; 10] = [
-        Self::Lease,
-        Self::AddUsers,
-        Self::ShortenRetention,
-        Self::ReplaceKey,
-        Self::ChangeStore,
-        Self::LowerQuota,
-        Self::Join,
-        Self::Rewind,
-        Self::LoseVolume,
-        Self::VolumesComeBack,
-    ];
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Task {
-    FullSnapshot,
-    DeltaSnapshot,
-    Maintenance,
-    SnapshotCompaction,
-}
-
-/// The numbers choose one of the pods that are ready at that time.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Fault {
-    KillEtcd(usize),
-    KillSteward(usize),
-    Evict(usize),
-    StopController(&'static str, Duration),
-}
-
-/// How a hibernation ends.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Waking {
-    /// It is taken back after this time, however far it has come.
-    After(Duration),
-    OnVolumes,
-    /// The Etcd and its claims are deleted, and a new Etcd restores the backups.
-    FromBackups,
 }
 
 impl Schedule {
@@ -122,7 +49,7 @@ fn step(random: &mut StdRng) -> Step {
                 Task::Maintenance,
                 Task::SnapshotCompaction,
             ];
-            Step::Task(one_of(random, &tasks))
+            Step::StartTask(one_of(random, &tasks))
         }
         10..=12 => Step::Fault(fault(random)),
         13 | 14 => {

@@ -56,7 +56,7 @@ async fn wait_for(secrets: &Api<Secret>, expected: (usize, bool)) -> anyhow::Res
 /// client after some calls.
 async fn call(ns: TestNamespace, stop: Arc<AtomicBool>) -> anyhow::Result<usize> {
     let pods = ns.pods("t1").await?;
-    let pod = pods.first().and_then(e2e::probe::pod_address);
+    let pod = pods.first().and_then(e2e::client::pod_address);
     let target = Target {
         address: format!("{}:8080", pod.context("a pod with an address")?),
         server_name: server_name("t1", &ns.name),

@@ -11,9 +11,9 @@ use api::{
 };
 use e2e::{
     TestNamespace,
+    client::client_address,
     installation::{CHART, with_second_installation_of},
     namespace::{has, has_no_errors, run},
-    probe::client_address,
     store::Store,
     takeover::{MovingEtcd, stand_in},
     tls::value,
@@ -31,7 +31,11 @@ use kube::{
     api::{DeleteParams, Patch, PatchParams, PostParams},
 };
 use serde_json::{Value, json};
-use testkit::{eventually::eventually, machine::execute};
+use testkit::{
+    eventually::eventually,
+    machine::execute,
+    writer::{self, read_keys},
+};
 
 use self::policies::{GENERAL, OF_SERVICES};
 
@@ -83,12 +87,11 @@ async fn life(source: TestNamespace, target: TestNamespace, replicas: u32) -> Re
     put_older_crd_back(&etcd.ns).await?;
     reconcile(&etcd.ns, &json!({})).await?;
     call_snapshot(&etcd.ns).await?;
-    writer.stop().await?;
+    writer.stop_and_check().await?;
     check_reports(&etcd.ns).await?;
     ensure!(etcd.ns.pod_uids("t1").await? == pods, "pods were replaced");
 
     Box::pin(migrate(&etcd, target)).await?;
-    etcd.client().await?.delete("/probe", None).await?;
     Box::pin(etcd.hand_back()).await?;
     delete(&etcd.ns).await
 }
@@ -219,7 +222,8 @@ async fn call_snapshot(ns: &TestNamespace) -> Result<()> {
 /// Moves the data to another seed through a copy of the backups. There the cluster starts with one member, gets three, and
 /// hibernates.
 async fn migrate(source: &MovingEtcd, ns: TestNamespace) -> Result<()> {
-    let written = source.probe_version().await?;
+    let written = read_keys(&source.client().await?, writer::PREFIX).await?;
+    ensure!(!written.is_empty(), "the writer's keys are gone");
     let mut target = shoot_etcd(ns.clone(), 1).await?;
     let store = |etcd: &MovingEtcd| etcd.manifest["spec"]["backup"]["store"].clone();
     let copy = json!({
@@ -238,8 +242,13 @@ async fn migrate(source: &MovingEtcd, ns: TestNamespace) -> Result<()> {
     let peer_tls = config.and_then(|config| config.remove("peerUrlTls"));
     ns.apply::<Etcd>(&target.manifest).await?;
     wait(&ns).await?;
-    let restored = target.probe_version().await?;
-    ensure!(restored == written, "{restored} of {written} writes");
+    let restored = read_keys(&target.client().await?, writer::PREFIX).await?;
+    ensure!(
+        restored == written,
+        "{} of {} writes",
+        restored.len(),
+        written.len()
+    );
     target.check_backups("/migrated").await?;
 
     reconcile(

@@ -9,7 +9,7 @@ use api::{
     v1alpha1::{Etcd, EtcdMember},
 };
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
     namespace::{etcd, has, run},
     store::Store,
 };
@@ -151,7 +151,7 @@ async fn gate_etcd_member_is_switched_on_a_live_cluster() -> anyhow::Result<()> 
         })
         .await?;
         let before = restarts(&ns).await?;
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         let switches = async {
             switch_off(&ns).await.context("switched off")?;
             ns.wait_until_ready("t1").await?;
@@ -165,7 +165,7 @@ async fn gate_etcd_member_is_switched_on_a_live_cluster() -> anyhow::Result<()> 
         // Also after a failure: other scenarios need it on.
         switch_gate(true).await?;
         result?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         ensure!(restarts(&ns).await? == before, "something was restarted");
         ensure!(ns.count_keys("t1-2", "/kept/").await? == 5, "keys are missing");
         Ok(())

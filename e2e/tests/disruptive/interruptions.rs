@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use api::v1alpha1::{Etcd, EtcdOpsTask, TaskState};
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
     edits::{Edit, TestEtcd},
     interruptions::run_interrupted,
     namespace::has,
@@ -53,11 +53,11 @@ async fn controllers_die_at_each_write_of_each_flow() -> anyhow::Result<()> {
             let mut etcd = TestEtcd::new(ns.clone()).await?;
             etcd.start(&[Edit::Replicas(1)]).await?;
             take_snapshot(&ns).await?;
-            let probe = WriteProbe::start(&ns, "t1").await?;
+            let writer = ns.start_writer("t1").await?;
             for edit in [Edit::Replicas(3), Edit::Label(1), Edit::PeerTls(true)] {
                 etcd.change(&[edit]).await?;
             }
-            probe.stop().await?;
+            writer.stop_and_check().await?;
             etcd.change(&[Edit::Replicas(0)]).await?;
             etcd.change(&[Edit::Replicas(1)]).await?;
             etcd.delete().await

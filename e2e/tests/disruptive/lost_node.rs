@@ -3,7 +3,6 @@
 use std::env;
 
 use e2e::{
-    WriteProbe,
     namespace::{etcd, run},
     node,
 };
@@ -21,9 +20,9 @@ async fn a_member_moves_to_another_node_with_a_new_volume() -> anyhow::Result<()
         node::tolerate_loss(&mut manifest);
         ns.start_etcd(&manifest).await?;
         ns.put_keys("t1-0", "/kept/", 5).await?;
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         node::lose_node_of_follower(&ns).await?;
-        probe.stop().await
+        writer.stop_and_check().await
     })
     .await
 }

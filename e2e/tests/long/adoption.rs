@@ -7,9 +7,9 @@ use api::v1alpha1::Etcd;
 use e2e::{
     TestNamespace,
     namespace::{has, run},
-    probe::WriteProbe,
     store::Store,
     tls::{tls, value},
+    writer::Endpoint,
 };
 use etcd_client::{Certificate, Identity, TlsOptions};
 use k8s_openapi::api::{
@@ -18,7 +18,7 @@ use k8s_openapi::api::{
 };
 use kube::api::{DeleteParams, ListParams};
 use serde_json::{Value, json};
-use testkit::machine::built_binary;
+use testkit::{machine::built_binary, writer::Writer};
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
     process::Command,
@@ -49,14 +49,15 @@ async fn apply_old(ns: &TestNamespace, change: impl FnOnce(&mut Value)) -> Resul
 }
 
 /// Starts the old cluster with authentication, and a writer at its Service.
-async fn start_old(ns: &TestNamespace) -> Result<WriteProbe> {
+async fn start_old(ns: &TestNamespace) -> Result<Writer> {
     let address = apply_old(ns, |_| {}).await?;
     ns.etcdctl("old-0", &["user", "add", &format!("root:{PASSWORD}")])
         .await?;
     ns.etcdctl("old-0", &["user", "grant-role", "root", "root"])
         .await?;
     ns.etcdctl("old-0", &["auth", "enable"]).await?;
-    WriteProbe::start_as_root(ns, format!("http://{address}:2379"), PASSWORD).await
+    let endpoint = Endpoint::UrlAsRoot(format!("http://{address}:2379"), PASSWORD);
+    ns.start_writer_at(endpoint).await
 }
 
 /// Leaves one member in the `domain`, which has the certificates `client` and `peer`, and asks both sides for theirs.
@@ -172,7 +173,8 @@ async fn members_at(ns: &TestNamespace, pod: &str, host: &str) -> Result<Vec<Str
 #[ignore = "needs Druid in the dev cluster"]
 async fn a_move_loses_no_write_while_druidctl_is_killed_at_each_step() -> Result<()> {
     run("adopt", |ns| async move {
-        let (probe, file) = (start_old(&ns).await?, tempfile::NamedTempFile::new()?);
+        let writer = start_old(&ns).await?;
+        let file = tempfile::NamedTempFile::new()?;
         let (code, found) = report(&ns, &[]).await?;
         ensure!(
             code == Some(1) && found["obstacles"][0]["reason"] == "NoStore",
@@ -183,7 +185,7 @@ async fn a_move_loses_no_write_while_druidctl_is_killed_at_each_step() -> Result
         ensure!(code == Some(2), "it has moved without consent");
 
         stumble(&ns, file.path(), "--move", "Etcd t1 has the cluster").await?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         let (code, found) = report(&ns, &["--abort", "--yes"]).await?;
         ensure!(
             code == Some(1) && found["obstacles"][0]["reason"] == "TooLate",
@@ -218,11 +220,12 @@ async fn a_move_loses_no_write_while_druidctl_is_killed_at_each_step() -> Result
 #[ignore = "needs Druid in the dev cluster"]
 async fn an_abort_gives_the_clients_back_to_the_old_members() -> Result<()> {
     run("adopt-abort", |ns| async move {
-        let (probe, file) = (start_old(&ns).await?, tempfile::NamedTempFile::new()?);
+        let writer = start_old(&ns).await?;
+        let file = tempfile::NamedTempFile::new()?;
         write_etcd(&ns, file.path(), "t1").await?;
         stumble(&ns, file.path(), "--move", "lead Service old ").await?;
         stumble(&ns, file.path(), "--abort", "StatefulSet old has the cluster").await?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         let names = members_at(&ns, "old-0", "old").await?;
         ensure!(names == ["old-0", "old-1", "old-2"], "{names:?}");
         ensure!(
@@ -245,7 +248,8 @@ async fn a_single_member_with_tls_moves_under_a_writer() -> Result<()> {
         }
         let address = apply_old(&ns, |set| secure_single_member(set, &domain)).await?;
         let certificates = old_client_tls(&ns).await?;
-        let probe = WriteProbe::start_at(&ns, format!("https://{address}:2379"), Some(certificates)).await?;
+        let endpoint = Endpoint::Url(format!("https://{address}:2379"), Some(Box::new(certificates)));
+        let writer = ns.start_writer_at(endpoint).await?;
 
         let (file, backup) = (tempfile::NamedTempFile::new()?, ns.backup(Store::S3).await?);
         let config = json!({"clientUrlTls": tls("client"), "peerUrlTls": tls("peer")});
@@ -255,7 +259,7 @@ async fn a_single_member_with_tls_moves_under_a_writer() -> Result<()> {
         let (code, found) = report(&ns, &["--move", "--yes", "--timeout=10m", "-f", &path]).await?;
         ensure!(code == Some(0) && found["state"] == "Moved", "{found}");
         ns.wait_until_deleted::<Pod>("old-0").await?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         ns.check_cluster("t1", 3).await
     })
     .await

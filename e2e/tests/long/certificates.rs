@@ -3,10 +3,11 @@
 use anyhow::ensure;
 use api::{labels::annotation, names, steward::tls as keys, v1alpha1::Etcd};
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
     namespace::{etcd, example},
     quiet::run_quietly,
     tls::{has_valid_certificates, tls, value},
+    writer::Endpoint,
 };
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::ResourceExt as _;
@@ -56,27 +57,26 @@ async fn replace(ns: &TestNamespace, port: &str, ca: &str, certificate: &str) ->
 async fn certificates_of_the_peers_are_replaced_under_load() -> anyhow::Result<()> {
     run_quietly("peer-rotation", |ns| async move {
         start(&ns, "peer", "peerUrlTls").await?;
-        let (pods, probe) = (ns.pod_uids("t1").await?, WriteProbe::start(&ns, "t1").await?);
+        let pods = ns.pod_uids("t1").await?;
+        let writer = ns.start_writer("t1").await?;
         replace(&ns, "peer", keys::PEER_CA, keys::PEER_CERT).await?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         ensure!(ns.pod_uids("t1").await? == pods, "pods were replaced");
         ns.check_cluster("t1", 3).await
     })
     .await
 }
 
-/// The probe reads its certificates as the stewards do, which are clients too.
+/// The writer reads its certificates as the stewards do, which are clients too.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
 async fn certificates_for_clients_are_replaced_under_load() -> anyhow::Result<()> {
     run_quietly("client-rotation", |ns| async move {
         start(&ns, "client", "clientUrlTls").await?;
-        let (pods, probe) = (
-            ns.pod_uids("t1").await?,
-            WriteProbe::start_with_tls(&ns, "t1").await?,
-        );
+        let pods = ns.pod_uids("t1").await?;
+        let writer = ns.start_writer_at(Endpoint::TlsService("t1")).await?;
         replace(&ns, "client", keys::CLIENT_CA, keys::CLIENT_SERVER_CERT).await?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         ensure!(ns.pod_uids("t1").await? == pods, "pods were replaced");
         ns.check_cluster("t1", 3).await
     })
@@ -95,10 +95,8 @@ async fn managed_certificates_are_replaced_under_load() -> anyhow::Result<()> {
         ns.wait_until_ready(NAME).await?;
         ns.wait_until(NAME, "have certificates", has_valid_certificates)
             .await?;
-        let (pods, probe) = (
-            ns.pod_uids(NAME).await?,
-            WriteProbe::start_with_tls(&ns, NAME).await?,
-        );
+        let pods = ns.pod_uids(NAME).await?;
+        let writer = ns.start_writer_at(Endpoint::TlsService(NAME)).await?;
         let (managed, applied) = (names::managed_tls_secret(NAME), names::etcd_tls_secret(NAME));
         let old = ns.api::<Secret>().get(&managed).await?;
 
@@ -130,7 +128,7 @@ async fn managed_certificates_are_replaced_under_load() -> anyhow::Result<()> {
                 .await?;
         }
         ns.wait_until_ready(NAME).await?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         ensure!(ns.pod_uids(NAME).await? == pods, "pods were replaced");
         ns.check_cluster(NAME, 3).await
     })

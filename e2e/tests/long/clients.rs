@@ -2,8 +2,8 @@
 
 use anyhow::Context as _;
 use e2e::{
+    client::client_address,
     edits::{Edit, TestEtcd},
-    probe::client_address,
     quiet::run_quietly,
 };
 use testkit::clients::Clients;

@@ -11,7 +11,7 @@ use api::{
     v1alpha1::{Etcd, EtcdMember},
 };
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
     namespace::{WAIT_TIMEOUT, etcd, has, run},
 };
 use k8s_openapi::api::{
@@ -45,7 +45,7 @@ fn members_ready(etcd: &Etcd) -> Option<&str> {
 async fn evictions_leave_a_quorum() -> anyhow::Result<()> {
     run("drain", |ns| async move {
         ns.start_etcd(&etcd("t1", 3, &json!({}))).await?;
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         let before = ns.pods("t1").await?;
         let mut left: BTreeSet<_> = before.iter().filter_map(ResourceExt::uid).collect();
         let deadline = Instant::now() + WAIT_TIMEOUT;
@@ -67,7 +67,7 @@ async fn evictions_leave_a_quorum() -> anyhow::Result<()> {
             ns.wait_until_replaced(&pod.name_any(), pod.uid()).await?;
         }
         ns.wait_until_ready("t1").await?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         ns.check_cluster("t1", 3).await
     })
     .await

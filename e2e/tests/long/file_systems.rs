@@ -6,8 +6,8 @@ use anyhow::{Context as _, Result, ensure};
 use api::v1alpha1::{Etcd, find_condition};
 use e2e::{
     TestNamespace,
+    client::{client_address, connect_when_served},
     namespace::{etcd, run},
-    probe::{client_address, connect_when_served},
     store::Store,
 };
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};

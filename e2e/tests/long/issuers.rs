@@ -7,9 +7,10 @@ use std::process::Stdio;
 use anyhow::{Context as _, ensure};
 use api::{names, steward::tls as keys, v1alpha1::Etcd};
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
     namespace::{example, run},
     tls::{has_valid_certificates, value},
+    writer::Endpoint,
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::{
@@ -79,10 +80,8 @@ async fn certificates_of_an_issuer_are_renewed_under_load() -> anyhow::Result<()
         ns.start_etcd(&manifest).await?;
         ns.wait_until(NAME, "have certificates", has_valid_certificates)
             .await?;
-        let (pods, probe) = (
-            ns.pod_uids(NAME).await?,
-            WriteProbe::start_with_tls(&ns, NAME).await?,
-        );
+        let pods = ns.pod_uids(NAME).await?;
+        let writer = ns.start_writer_at(Endpoint::TlsService(NAME)).await?;
         let applied = names::etcd_tls_secret(NAME);
         let old = value(&ns.api::<Secret>().get(&applied).await?, keys::PEER_CERT).cloned();
 
@@ -108,7 +107,7 @@ async fn certificates_of_an_issuer_are_renewed_under_load() -> anyhow::Result<()
         ns.wait_until(NAME, "have certificates of Druid", has_valid_certificates)
             .await?;
         ns.wait_until_ready(NAME).await?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         ensure!(ns.pod_uids(NAME).await? == pods, "pods were replaced");
         let labels = ListParams::default().labels(&format!("{}={NAME}", api::labels::PART_OF));
         let left = api_of(&ns, "Certificate", "certificates")

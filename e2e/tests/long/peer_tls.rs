@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 use api::{labels::annotation::PEER_TLS_ENABLED, v1alpha1::Etcd};
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
     namespace::{etcd, has, is_processing, observed},
     quiet::run_quietly,
     tls::tls,
@@ -52,7 +52,7 @@ async fn peer_tls_is_switched_under_load() -> anyhow::Result<()> {
         let plain = etcd("t1", 3, &json!({}));
         ns.start_etcd(&plain).await?;
         let pods = ns.pod_uids("t1").await?;
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         let mut encrypted = plain.clone();
         encrypted["spec"]["etcd"] = json!({"peerUrlTls": tls("peer")});
 
@@ -80,7 +80,7 @@ async fn peer_tls_is_switched_under_load() -> anyhow::Result<()> {
             "it has no certificates"
         );
         ensure!(ns.pod_uids("t1").await? == pods, "pods were replaced");
-        probe.stop().await
+        writer.stop_and_check().await
     })
     .await
 }
@@ -93,7 +93,7 @@ async fn size_peer_tls_and_pod_template_change_together() -> anyhow::Result<()> 
         ns.certificates("peer", "t1").await?;
         let mut manifest = etcd("t1", 3, &json!({}));
         ns.start_etcd(&manifest).await?;
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         manifest["spec"]["etcd"] = json!({"peerUrlTls": tls("peer")});
         manifest["spec"]["annotations"] = Value::from_iter([("a-new", "template")]);
         manifest["spec"]["replicas"] = json!(5);
@@ -104,7 +104,7 @@ async fn size_peer_tls_and_pod_template_change_together() -> anyhow::Result<()> 
             ns.pods("t1").await?.iter().all(is_new),
             "a pod has the old template"
         );
-        probe.stop().await
+        writer.stop_and_check().await
     })
     .await
 }

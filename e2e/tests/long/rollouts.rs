@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use api::v1alpha1::Etcd;
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
     namespace::{etcd, has, observed, run},
 };
 use k8s_openapi::api::core::v1::{Event, Pod, Secret};
@@ -43,7 +43,7 @@ async fn a_template_is_corrected_while_a_member_is_broken() -> anyhow::Result<()
         let plain = etcd("t1", 3, &json!({}));
         ns.start_etcd(&plain).await?;
         let (before, members) = (ns.pod_uids("t1").await?, member_ids(&ns).await?);
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
 
         let mut broken = plain.clone();
         broken["spec"]["etcd"] = json!({"image": "localhost/etcd:missing"});
@@ -92,7 +92,7 @@ async fn a_template_is_corrected_while_a_member_is_broken() -> anyhow::Result<()
             order[0] == victim && !has_led,
             "{victim} was broken: {order:?}, {events:?}"
         );
-        probe.stop().await
+        writer.stop_and_check().await
     })
     .await
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, ensure};
 use api::v1alpha1::{Etcd, EtcdMember};
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
     namespace::{etcd, has, observed},
     quiet::run_quietly,
     store::Store,
@@ -63,7 +63,7 @@ async fn an_etcd_grows_and_shrinks_under_load() -> anyhow::Result<()> {
         ns.put_keys("t1-0", "/kept/", 5).await?;
         let id = cluster_id(&ns).await?;
         let first_pod = ns.pods("t1").await?[0].uid();
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         for (replicas, quorum) in [(3, Some(2)), (5, Some(3)), (3, Some(2)), (1, None), (3, Some(2))] {
             scale(&ns, replicas)
                 .await
@@ -79,7 +79,7 @@ async fn an_etcd_grows_and_shrinks_under_load() -> anyhow::Result<()> {
             };
             ns.wait_until("t1", "keep a quorum", is_right).await?;
         }
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         ensure!(cluster_id(&ns).await? == id, "it is another cluster");
         ensure!(ns.count_keys("t1-2", "/kept/").await? == 5, "keys are missing");
         let pods = ns.pods("t1").await?;

@@ -3,8 +3,7 @@
 use anyhow::{Result, ensure};
 use api::{labels::CLASS, v1alpha1::Etcd};
 use e2e::{
-    TestNamespace, WriteProbe, installation::with_second_installation, namespace::run, store::Store,
-    tasks::snapshot,
+    TestNamespace, installation::with_second_installation, namespace::run, store::Store, tasks::snapshot,
 };
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
@@ -23,7 +22,8 @@ async fn a_cluster_moves_to_another_installation_and_back() -> Result<()> {
 async fn move_and_return(ns: &TestNamespace) -> Result<()> {
     ns.start_with_store(3, &ns.store(Store::S3, "backup").await?)
         .await?;
-    let (pods, probe) = (ns.pod_uids("t1").await?, WriteProbe::start(ns, "t1").await?);
+    let pods = ns.pod_uids("t1").await?;
+    let writer = ns.start_writer("t1").await?;
     for (class, task) in [("canary", "there"), ("", "back")] {
         let label = Patch::Merge(json!({"metadata": {"labels": {CLASS: class}}}));
         ns.api::<Etcd>()
@@ -34,5 +34,5 @@ async fn move_and_return(ns: &TestNamespace) -> Result<()> {
         ns.wait_until_ready("t1").await?;
     }
     ensure!(ns.pod_uids("t1").await? == pods, "pods were replaced");
-    probe.stop().await
+    writer.stop_and_check().await
 }

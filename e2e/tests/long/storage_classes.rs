@@ -6,9 +6,9 @@ use api::{
     v1alpha1::{Etcd, EtcdUser},
 };
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
+    client::{client_address, connect},
     namespace::{etcd, has_no_errors, is_processing, observed, run},
-    probe::{client_address, connect},
     quiet::run_quietly,
     tls::value,
     users::user,
@@ -76,7 +76,8 @@ async fn check(ns: &TestNamespace, manifest: &Value, replicas: usize) -> anyhow:
 /// A class that doesn't exist comes first, and is corrected.
 async fn change_under_a_writer(ns: TestNamespace, replicas: u32) -> anyhow::Result<()> {
     let mut manifest = start(&ns, replicas).await?;
-    let (probe, pods) = (WriteProbe::start(&ns, "t1").await?, ns.pod_uids("t1").await?);
+    let writer = ns.start_writer("t1").await?;
+    let pods = ns.pod_uids("t1").await?;
     manifest["spec"]["storageClass"] = json!("typo");
     ns.apply::<Etcd>(&manifest).await?;
     ns.wait_for_error("t1", "\"typo\" not found").await?;
@@ -93,7 +94,7 @@ async fn change_under_a_writer(ns: TestNamespace, replicas: u32) -> anyhow::Resu
     ns.forget_warnings().await?;
     check(&ns, &manifest, replicas as usize).await?;
     ns.check_quiet().await?;
-    probe.stop().await
+    writer.stop_and_check().await
 }
 
 #[tokio::test]

@@ -6,9 +6,9 @@ use api::{
     v1alpha1::{Etcd, EtcdMember},
 };
 use e2e::{
+    client::{client_address, connect_when_served},
     installation::with_second_installation,
     namespace::{has, run},
-    probe::{client_address, connect_when_served},
     quorum_loss::recovery,
     store::Store,
     tasks::snapshot,
@@ -76,10 +76,8 @@ async fn an_ordinary_etcd_works(Tenant { ns, admin }: &Tenant) -> Result<()> {
         ns.run_task(name, &config).await?;
         ns.delete_task(name).await?;
     }
-    ensure!(
-        ns.restored_keys(Store::S3, None).await?.len() == 1,
-        "the backups lack the key"
-    );
+    let restored = ns.restored_key_names(Store::S3).await?;
+    ensure!(restored.iter().eq(["/key"]), "the backups have {restored:?}");
     Ok(())
 }
 

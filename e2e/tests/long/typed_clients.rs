@@ -9,9 +9,9 @@ use std::{
 use anyhow::{Context as _, ensure};
 use api::v1alpha1::{Etcd, EtcdMember};
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
+    client::{client_address, connect_when_served},
     namespace::{has, observed, run},
-    probe::{client_address, connect_when_served},
     store::Store,
     tls::tls,
 };
@@ -145,12 +145,12 @@ async fn a_typed_client_changes_size_tls_and_labels_together() -> anyhow::Result
             drop(spec["backup"].as_object_mut().map(|backup| backup.remove("tls")));
         })
         .await?;
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         update(&ns, "all metrics", |spec| {
             spec["etcd"]["metrics"] = json!("extensive");
         })
         .await?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         ensure!(ns.count_keys("t1-2", "/kept/").await? == 3, "keys are missing");
         ns.check_cluster("t1", 3).await
     })

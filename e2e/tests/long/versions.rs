@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 use api::v1alpha1::Etcd;
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
     namespace::{etcd, has, observed, run},
     store::Store,
 };
@@ -80,7 +80,7 @@ async fn etcd_changes_its_version_under_load() -> anyhow::Result<()> {
         ns.put_keys("t1-0", "/kept/", 5).await?;
         ns.wait_until("t1", "run etcd 3.5", |etcd: &Etcd| runs(etcd, "3.5"))
             .await?;
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         change(&ns, &mut manifest, "3.5", "3.6").await?;
         change(&ns, &mut manifest, "3.6", "3.7").await?;
         ns.check_quiet().await?;
@@ -92,7 +92,7 @@ async fn etcd_changes_its_version_under_load() -> anyhow::Result<()> {
         ensure!(before == after, "a pod was replaced");
 
         change(&ns, &mut manifest, "3.7", "3.6").await?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         ensure!(ns.count_keys("t1-2", "/kept/").await? == 5, "keys are missing");
         Ok(())
     })

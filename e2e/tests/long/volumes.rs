@@ -8,7 +8,7 @@ use api::{
     v1alpha1::{Etcd, EtcdMember, VolumeMismatch, find_condition},
 };
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
     namespace::{WAIT_TIMEOUT, etcd, has, observed, run},
     quiet::run_quietly,
 };
@@ -43,7 +43,7 @@ async fn volumes_grow_without_a_restart() -> anyhow::Result<()> {
         let mut manifest = etcd("t1", 1, &json!({}));
         ns.start_etcd(&manifest).await?;
         let pod = ns.pods("t1").await?[0].uid();
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         manifest["spec"]["storageCapacity"] = json!("2Gi");
         ns.apply::<Etcd>(&manifest).await?;
         ns.wait_until("t1", "have larger volumes", observed).await?;
@@ -58,7 +58,7 @@ async fn volumes_grow_without_a_restart() -> anyhow::Result<()> {
         );
         ns.wait_until_ready("t1").await?;
         ensure!(ns.pods("t1").await?[0].uid() == pod, "the pod was replaced");
-        probe.stop().await
+        writer.stop_and_check().await
     })
     .await
 }
@@ -70,7 +70,7 @@ async fn a_member_gets_a_new_volume_when_its_claim_is_deleted() -> anyhow::Resul
     run("claim", |ns| async move {
         ns.start_etcd(&etcd("t1", 3, &json!({}))).await?;
         ns.put_keys("t1-0", "/kept/", 5).await?;
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         let (claims, pods) = (ns.api::<PersistentVolumeClaim>(), ns.api::<Pod>());
         let (claim, pod) = (claims.get("t1-t1-1").await?.uid(), pods.get("t1-1").await?.uid());
         let others = [identity(&ns, "t1-0").await?, identity(&ns, "t1-2").await?];
@@ -93,7 +93,7 @@ async fn a_member_gets_a_new_volume_when_its_claim_is_deleted() -> anyhow::Resul
         ns.check_cluster("t1", 3).await?;
         let now = [identity(&ns, "t1-0").await?, identity(&ns, "t1-2").await?];
         ensure!(now == others, "others have changed: {others:?}, {now:?}");
-        probe.stop().await
+        writer.stop_and_check().await
     })
     .await
 }

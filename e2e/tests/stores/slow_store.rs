@@ -104,7 +104,7 @@ async fn losing_the_leadership_ends_all_uploads() -> anyhow::Result<()> {
         .collect();
     let follow = |pair: &[&SnapshotName]| pair[1].start_revision == pair[0].last_revision + 1;
     ensure!(deltas.windows(2).all(follow), "{names:?}");
-    let (last, _) = writer.stop().await?;
+    let last = writer.stop().await?;
     slow.proxy.limit_total_upload(u64::MAX);
     slow.wait_until_stored(last).await
 }

@@ -6,18 +6,19 @@ use anyhow::{Context as _, Result, ensure};
 use api::v1alpha1::{Etcd, TaskState};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
+    client::{client_address, connect_when_served},
     namespace::{WAIT_TIMEOUT, etcd, has, has_no_errors},
-    probe::{client_address, connect_when_served},
     store::Store,
     store_gate::Gate,
     tasks::{ABANDONED, snapshot},
     tls::tls,
+    writer::Endpoint,
 };
 use etcd_client::Client;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use serde_json::{Value, json};
-use testkit::{age, proxy::LinkMode};
+use testkit::{age, proxy::LinkMode, writer::Writer};
 use tokio::time::sleep;
 
 /// How long pods are watched that must not restart.
@@ -45,7 +46,7 @@ pub(crate) struct Cluster {
     release: &'static str,
     manifest: Value,
     store: Gate,
-    probe: Option<WriteProbe>,
+    writer: Option<Writer>,
     /// A snapshot of the release that has the key `/before`.
     old_snapshot: String,
 }
@@ -66,7 +67,7 @@ impl Cluster {
             release,
             manifest,
             store,
-            probe: None,
+            writer: None,
             old_snapshot: String::new(),
         };
         let (ns, spec) = (&cluster.ns, &mut cluster.manifest["spec"]);
@@ -94,9 +95,9 @@ impl Cluster {
             ns.apply::<Etcd>(&cluster.manifest).await?;
             ns.wait_until_deleted::<Pod>("t1-0").await?;
         } else if kind.has_tls() {
-            cluster.probe = Some(WriteProbe::start_with_tls(ns, "t1").await?);
+            cluster.writer = Some(ns.start_writer_at(Endpoint::TlsService("t1")).await?);
         } else {
-            cluster.probe = Some(WriteProbe::start(ns, "t1").await?);
+            cluster.writer = Some(ns.start_writer("t1").await?);
         }
         eprintln!("{kind:?} runs on {release} in {}", ns.name);
         Ok(cluster)
@@ -209,27 +210,19 @@ impl Cluster {
             return Ok(());
         }
         self.ns.run_task("proof", &json!({"verifyBackups": {}})).await?;
-        let acknowledged = self.probe.take().context("no writer")?.finish().await?;
+        let writer = self.writer.take().context("no writer")?;
+        writer.stop().await?;
         self.put_and_back_up("/last").await?;
         self.ns.delete_volume(0).await?;
-        self.check_writes(acknowledged).await?;
+        writer.check_durability().await?;
         ensure!(
             self.ns.count_keys("t1-0", ABANDONED).await? == 0,
             "the abandoned history is back"
         );
         eprintln!(
-            "{:?} is proven, and restored with its {acknowledged} writes",
-            self.kind
-        );
-        Ok(())
-    }
-
-    async fn check_writes(&self, acknowledged: u32) -> Result<()> {
-        let found = self.client().await?.get("/probe", None).await?;
-        let kept = found.kvs().first().context("no writes")?.version();
-        ensure!(
-            kept >= i64::from(acknowledged),
-            "{kept} of {acknowledged} writes are left"
+            "{:?} is proven, and restored with its {} writes",
+            self.kind,
+            writer.count()
         );
         Ok(())
     }
@@ -237,9 +230,12 @@ impl Cluster {
     /// Checks that no write is lost, that three members have kept their quorum, and that old and new backups restore.
     pub(crate) async fn check_data(mut self) -> Result<()> {
         let mut client = self.client().await?;
-        match self.probe.take() {
-            Some(probe) if self.kind.replicas() > 1 => probe.stop().await?,
-            Some(probe) => self.check_writes(probe.finish().await?).await?,
+        match self.writer.take() {
+            Some(writer) if self.kind.replicas() > 1 => writer.stop_and_check().await?,
+            Some(writer) => {
+                writer.stop().await?;
+                writer.check_durability().await?;
+            }
             None => {}
         }
         ensure!(

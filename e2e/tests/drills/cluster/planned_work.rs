@@ -5,9 +5,9 @@ use std::time::Instant;
 use anyhow::Context as _;
 use e2e::{
     TestNamespace,
+    client::{client_address, connect_when_served},
     edits::{Edit, TestEtcd},
     namespace::run,
-    probe::{client_address, connect_when_served},
     tasks::snapshot,
 };
 use etcd_client::{Txn, TxnOp};

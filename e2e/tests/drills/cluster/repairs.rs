@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use e2e::{
     TestNamespace,
+    client::{client_address, connect},
     edits::{Edit, TestEtcd},
     namespace::run,
-    probe::{client_address, connect},
 };
 use futures::{FutureExt as _, future::try_join_all};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};

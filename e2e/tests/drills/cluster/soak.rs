@@ -2,7 +2,7 @@
 //! and nothing of Druid may grow.
 
 mod load;
-mod turns;
+mod schedule;
 mod usage;
 
 use std::time::{Duration, Instant};
@@ -11,6 +11,8 @@ use anyhow::{Result, ensure};
 use api::v1alpha1::Etcd;
 use e2e::{
     TestNamespace, audit,
+    chaos::Run,
+    edits::TestEtcd,
     namespace::{etcd, has, run},
     node,
     store::Store,
@@ -21,10 +23,17 @@ use serde_json::{Value, json};
 use testkit::{
     age,
     machine::{execute, setting},
+    writer::WriterOptions,
 };
 use tokio::sync::SetOnce;
 
-use self::{load::Load, turns::Turns, usage::Usage};
+use self::{load::Load, schedule::Schedule, usage::Usage};
+
+/// The writer's keys stay, so it is slow: a database that grows would look like a leak.
+const WRITER: WriterOptions = WriterOptions {
+    pause: Duration::from_secs(2),
+    ..WriterOptions::KEEP_CONNECTION
+};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Druid in the dev cluster, and no other test there"]
@@ -33,23 +42,29 @@ async fn soak() -> Result<()> {
     run("soak", |ns| async move {
         move_controllers_to_first_node().await?;
         let gate = Gate::open(&ns, Store::S3).await?;
-        ns.start_etcd(&manifest(&ns, &gate).await?).await?;
+        let etcd = TestEtcd {
+            ns: ns.clone(),
+            manifest: manifest(&ns, &gate).await?,
+        };
+        ns.start_etcd(&etcd.manifest).await?;
         let is_backed_up = |etcd: &Etcd| has(etcd, "BackupReady");
         ns.wait_until("t1", "be backed up", is_backed_up).await?;
-        let (load, turns) = (Load::start(&ns).await?, Turns::new(&ns, gate).await?);
+        let load = Load::start(&ns).await?;
+        let schedule = Schedule::new(&ns, duration).await?;
+        let mut run = Run::start(etcd, WRITER).await?.with_gate(gate);
 
         // Nothing is cancelled, for a fault that has begun has to be undone.
         let (begun, over) = (Instant::now(), SetOnce::new());
         let end = || over.set(()).unwrap_or_default();
         let (mut failures, written, usage) = tokio::join!(
-            Box::pin(turns.take(begun, duration, &over).inspect(|_| end())),
+            Box::pin(schedule.repeat(&mut run, begun, &over).inspect(|_| end())),
             Box::pin(load.run(&over).inspect(|_| end())),
             Box::pin(Usage::record(&ns, begun, &over))
         );
         failures.extend(written.err().map(|error| format!("{error:#}")));
-        failures.extend(usage.report(&turns.victim));
+        failures.extend(usage.report(&schedule.victim));
         ensure!(failures.is_empty(), "{failures:#?}");
-        Ok(())
+        run.finish().await
     })
     .await
 }

@@ -2,7 +2,6 @@
 
 use std::{
     convert::Infallible,
-    env,
     time::{Duration, Instant},
 };
 
@@ -21,6 +20,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::DeleteParams;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
+use testkit::machine::setting;
 use tokio::time::sleep;
 
 /// Each is carried out once.
@@ -135,9 +135,10 @@ async fn recover_twice(ns: TestNamespace, seed: u64) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a quiet machine and Druid in the dev cluster"]
 async fn recoveries() -> anyhow::Result<()> {
-    let setting = |name: &str| env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
-    let first = setting("SHAKE_SEED").unwrap_or(1);
-    let seeds = stream::iter(first..first + setting("SHAKE_RUNS").unwrap_or(10));
+    let first = setting("SHAKE_SEED", 1_u64)?;
+    let runs = setting("SHAKE_RUNS", 10_u64)?;
+    ensure!(runs > 0, "SHAKE_RUNS is 0");
+    let seeds = stream::iter(first..first + runs);
     run_interrupted("recoveries", &["opstask-controller"], |_| {
         let runs = seeds.map(|seed| Box::pin(run("recoveries", move |ns| recover_twice(ns, seed))));
         runs.buffer_unordered(3).try_collect()

@@ -260,7 +260,7 @@ async fn defragment(rig: &Rig) -> anyhow::Result<i64> {
         operation.error.is_none() && done.count() == rig.members.len(),
         "{operation:?}"
     );
-    Ok(writer.stop().await?.0)
+    writer.stop().await
 }
 
 /// Runs the steward as a Job does. Prints its time, its memory and that of its etcd, and returns its report.

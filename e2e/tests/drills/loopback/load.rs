@@ -54,7 +54,8 @@ async fn store_down() -> anyhow::Result<()> {
         ensure!(unblocked.elapsed() < Duration::from_mins(2), "it doesn't recover");
         sleep(Duration::from_millis(200)).await;
     }
-    let (last, longest) = writer.stop().await?;
+    let last = writer.stop().await?;
+    let longest = writer.take_outages().longest_gap;
     ensure!(longest < Duration::from_secs(2), "a write took {longest:?}");
     check_chain(&rig, last).await?;
     for (what, times) in [("backups don't work", 1), ("backups work again", 1)] {

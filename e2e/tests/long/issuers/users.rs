@@ -7,8 +7,8 @@ use api::{
 };
 use e2e::{
     TestNamespace,
+    client::client_address,
     namespace::{etcd, has, run},
-    probe::client_address,
     store::Store,
     tasks::snapshot,
     tls::value,

@@ -8,7 +8,7 @@ use api::{
     v1alpha1::TaskState::{InProgress, Rejected},
 };
 use e2e::{
-    TestNamespace, WriteProbe,
+    TestNamespace,
     namespace::{etcd, run},
     tasks::config_of,
 };
@@ -106,13 +106,13 @@ async fn maintenance_reclaims_space_without_an_outage() -> anyhow::Result<()> {
             .await?;
         ns.fill("/kept/", 200, 10).await?;
         thresholds_skip_members(&ns).await?;
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         let result = ns
             .run_task("all", &defragmentation())
             .await?
             .on_demand_maintenance
             .context("a result")?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         let reclaimed = quantity::bytes(result.reclaimed.as_ref().context("a size")?)?;
         ensure!(
             result.members.len() == 3 && reclaimed > 3 * 3_500_000,

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use api::v1alpha1::{BackupProof, Etcd, ProofVerdict, TaskState};
-use e2e::{TestNamespace, namespace::run, probe::WriteProbe, store::Store, tasks::config_of};
+use e2e::{TestNamespace, namespace::run, store::Store, tasks::config_of};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
@@ -22,15 +22,15 @@ async fn backups_are_proven_under_writes_and_damaged_ones_fail() -> anyhow::Resu
             .await?;
         let verify = config_of("task-verify-backups.yaml")?;
         ns.fill("/kept/", 300, 100).await?;
-        let probe = WriteProbe::start(&ns, "t1").await?;
+        let writer = ns.start_writer("t1").await?;
         let result = ns
             .run_task("intact", &verify)
             .await?
             .verify_backups
             .context("a result")?;
-        probe.stop().await?;
+        writer.stop_and_check().await?;
         ensure!(
-            result.cluster == result.restored && result.cluster.iter().any(|hash| hash.keys >= 300),
+            result.cluster == result.restored && result.cluster.iter().any(|hash| hash.keys > 300),
             "{result:?}"
         );
         let proven = wait_for_verdict(&ns, ProofVerdict::Proven).await?;

@@ -10,8 +10,8 @@ use api::v1alpha1::{
 use e2e::{
     TestNamespace,
     api_server::{ADMIN, ApiServer},
+    client::client_address,
     namespace::{etcd, has, run},
-    probe::client_address,
     store::Store,
     tasks::snapshot,
 };

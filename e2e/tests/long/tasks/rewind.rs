@@ -1,6 +1,6 @@
 //! A running cluster goes back in time, and returns.
 
-use std::{collections::BTreeSet, convert::Infallible, fs, time::Duration};
+use std::{collections::BTreeSet, fs, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use api::v1alpha1::{
@@ -10,10 +10,11 @@ use api::v1alpha1::{
 use e2e::{
     TestNamespace,
     api_server::ApiServer,
+    client::client_address,
     namespace::{WAIT_TIMEOUT, etcd, has, run},
-    probe::client_address,
     store::Store,
     tasks::snapshot,
+    writer::Endpoint,
 };
 use futures::StreamExt as _;
 use jiff::Timestamp;
@@ -24,6 +25,7 @@ use kube::{
     runtime::{WatchStreamExt as _, reflector, watcher},
 };
 use serde_json::{Value, json};
+use testkit::writer::{Writer, WriterOptions};
 use tokio::time::{sleep, timeout};
 
 /// Starts `t1`. Its deltas are so rare that a rewind has to ask for one.
@@ -47,17 +49,23 @@ async fn expect_failure(ns: &TestNamespace, name: &str, config: &Value, reason: 
     ns.wait_for_task(name, Failed, reason).await.map(drop)
 }
 
-/// Writes over one connection, and records the keys that the present cluster acknowledges.
-async fn write(ns: &TestNamespace, acknowledged: &mut Vec<String>) -> anyhow::Result<Infallible> {
-    let (mut client, mut present) = (ns.etcd_client().await?, None);
-    loop {
-        let key = format!("/written/{}", acknowledged.len());
-        if let Ok(Ok(response)) = timeout(Duration::from_secs(5), client.put(&*key, "", None)).await {
-            let cluster = response.header().context("a header")?.cluster_id();
-            acknowledged.extend((*present.get_or_insert(cluster) == cluster).then_some(key));
-        }
-        sleep(Duration::from_millis(50)).await;
-    }
+/// Runs the rewind `back` under a writer. Returns the stopped writer too, with the writes of the abandoned cluster.
+async fn rewind_under_writer(ns: &TestNamespace, config: &Value) -> anyhow::Result<(RewindResult, Writer)> {
+    let options = WriterOptions {
+        pause: Duration::from_millis(50),
+        ..WriterOptions::KEEP_CONNECTION
+    };
+    let writer = ns.start_writer_with(Endpoint::Service("t1"), options).await?;
+    writer.wait_for_writes(20).await?;
+    ns.start_task("back", config).await?;
+    let back = result(ns, "back").await?;
+    writer.stop().await?;
+    let writes = writer.acknowledged();
+    let abandoned = writes
+        .iter()
+        .take_while(|write| write.cluster_id == writes[0].cluster_id);
+    writer.forget_after(abandoned.count());
+    Ok((back, writer))
 }
 
 async fn create(guest: &TestNamespace, name: &str) -> anyhow::Result<()> {
@@ -106,19 +114,8 @@ async fn a_kube_apiserver_and_its_watchers_follow_a_rewind_and_its_undoing() -> 
         create(&guest, "later").await?;
         wait_for_cache(&cache, &["later"]).await?;
 
-        let (config, mut acknowledged) = (
-            ns.rehearse_rewind("look", json!({"time": before})).await?,
-            Vec::new(),
-        );
-        let rewind = async {
-            sleep(Duration::from_secs(1)).await;
-            ns.start_task("back", &config).await?;
-            result(&ns, "back").await
-        };
-        let back = tokio::select! {
-            back = Box::pin(rewind) => back?,
-            Err(error) = Box::pin(write(&ns, &mut acknowledged)) => return Err(error),
-        };
+        let config = ns.rehearse_rewind("look", json!({"time": before})).await?;
+        let (back, writer) = Box::pin(rewind_under_writer(&ns, &config)).await?;
         wait_for_cache(&cache, &["precious"]).await?;
         create(&guest, "new").await?;
         wait_for_cache(&cache, &["new", "precious"]).await?;
@@ -139,12 +136,7 @@ async fn a_kube_apiserver_and_its_watchers_follow_a_rewind_and_its_undoing() -> 
             .await?;
         ns.run_task("undo", &undo).await?;
         wait_for_cache(&cache, &["later"]).await?;
-        let last = acknowledged.last().context("nothing was written")?;
-        let found = ns.count_keys("t1-2", "/written/").await? as usize;
-        ensure!(
-            found >= acknowledged.len(),
-            "only {found} keys are left of those up to {last}"
-        );
+        writer.check_durability().await?;
         ns.check_cluster("t1", 3).await
     })
     .await

@@ -30,7 +30,7 @@ async fn full_snapshots_hold_what_their_names_say() -> anyhow::Result<()> {
         };
         snapshots.create_snapshot(request).await?;
     }
-    let (last, _) = writer.stop().await?;
+    let last = writer.stop().await?;
     rig.wait_until_stored(last).await?;
     let fulls: Vec<_> = rig
         .snapshots()?
@@ -70,7 +70,7 @@ async fn there_is_one_backup_owner_while_leadership_moves() -> anyhow::Result<()
         rig.move_leader_to(next).await?;
         sleep(Duration::from_secs(1)).await;
     }
-    let (last, _) = writer.stop().await?;
+    let last = writer.stop().await?;
     check_chain(&rig, last).await
 }
 
@@ -85,10 +85,10 @@ async fn a_store_outage_blocks_no_write_and_leaves_no_gap() -> anyhow::Result<()
     rig.block_store()?;
     for _ in 0..5 {
         sleep(Duration::from_secs(3)).await;
-        writer.wait_for_writes(&rig, 20).await?;
+        writer.wait_for_writes(20).await?;
     }
     rig.unblock_store()?;
-    let (last, _) = writer.stop().await?;
+    let last = writer.stop().await?;
     ensure!(rig.term().await? == term, "there was an election");
     check_chain(&rig, last).await
 }

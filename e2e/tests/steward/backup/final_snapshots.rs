@@ -32,7 +32,7 @@ async fn the_snapshot_of_a_held_cluster_has_the_writes_of_open_connections() -> 
     for (size, etcd) in [(1, "3.5"), (3, "3.6")] {
         let rig = start(size, etcd).await?;
         let writer = Writer::start(&rig, Duration::from_millis(1)).await?;
-        writer.wait_for_writes(&rig, 50).await?;
+        writer.wait_for_writes(50).await?;
         let stopped = rig.wait_until("all members have stopped", async || {
             let mut indexes = Vec::new();
             for member in &rig.members {
@@ -46,7 +46,7 @@ async fn the_snapshot_of_a_held_cluster_has_the_writes_of_open_connections() -> 
         });
         let (status, answer) = rig.members[stopped.await?].call("POST", FINAL).await?;
         ensure!(status == 200, "{status}: {answer}");
-        let (acknowledged, _) = writer.stop().await?;
+        let acknowledged = writer.stop().await?;
         let last = rig.full_snapshots()?.pop().context("a snapshot")?;
         ensure!(
             last.contains(".final") && revisions(&last).1 >= acknowledged,

@@ -4,11 +4,12 @@
 use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, ensure};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
 use testkit::{
     chain::{LEGACY_BACKUPS, change_manifest, copy_snapshots, read_manifest},
-    member::{Member, run_steward},
-    rig::{Rig, Setup, last_revision, restore_and_dump, revisions, snapshots_in},
+    member::Member,
+    rig::{Rig, Setup, last_revision, restore_and_dump, restore_and_dump_with, revisions, snapshots_in},
     s3_stub::S3Stub,
     writer::Writer,
 };
@@ -327,32 +328,21 @@ async fn the_later_of_two_clusters_with_one_prefix_stops() -> anyhow::Result<()>
     Ok(())
 }
 
+/// Checks that a restore has so many keys with each prefix, in this order, and no other records.
+fn check_restored_keys(store: &Path, arguments: &[&str], wanted: &[(&str, usize)]) -> anyhow::Result<()> {
+    let mut keys = Vec::new();
+    for &(prefix, count) in wanted {
+        keys.extend((0..count).map(|number| BASE64_STANDARD.encode(format!("{prefix}{number}"))));
+    }
+    let records = restore_and_dump_with(store, arguments)?;
+    let found = records.iter().map(|record| &record["key"]);
+    ensure!(found.eq(&keys), "{arguments:?}: {records:?}");
+    Ok(())
+}
+
 async fn check_both_restores(first: &mut Rig, store: &Path, of_later: &str) -> anyhow::Result<()> {
-    let to = tempfile::tempdir()?;
-    let data_dir = to.path().join("later.etcd").to_string_lossy().into_owned();
-    let container = store.to_string_lossy();
-    let from = ["--store-provider=Local", "--store-container", &container];
-    run_steward(
-        &[
-            &["restore"],
-            &from[..],
-            &["--snapshot", of_later, "--data-dir", &data_dir],
-        ]
-        .concat(),
-    )?;
-    let dumped = String::from_utf8(run_steward(&["dump", "--data-dir", &data_dir])?.stdout)?;
-    ensure!(dumped.lines().count() == 50, "{dumped}");
-    let data_dir = to.path().join("first.etcd").to_string_lossy().into_owned();
-    run_steward(
-        &[
-            &["restore"],
-            &from[..],
-            &["--etcd-uid=u-1", "--data-dir", &data_dir],
-        ]
-        .concat(),
-    )?;
-    let dumped = String::from_utf8(run_steward(&["dump", "--data-dir", &data_dir])?.stdout)?;
-    ensure!(dumped.lines().count() == 15, "{dumped}");
+    check_restored_keys(store, &["--snapshot", of_later], &[("/later/", 50)])?;
+    check_restored_keys(store, &["--etcd-uid=u-1"], &[("/first/", 10), ("/more/", 5)])?;
     let before = first.members[0].count_keys("").await?;
     first.lose_all_volumes().await?;
     let (after, of_later) = (
@@ -378,7 +368,7 @@ async fn a_prefix_of_another_cluster_is_left_alone() -> anyhow::Result<()> {
     let mut later = start_cluster("u-2", "/later/", 50).await?;
     enable_backups(&mut later, &store, None, backup("5s"))?;
     wait_until_stopped(&later).await?;
-    let (last, _) = writer.stop().await?;
+    let last = writer.stop().await?;
     first.wait_until_stored(last).await?;
     ensure!(first.full_snapshots()? == fulls, "{:?}", snapshots_in(&store)?);
     testkit::chain::check_chain(&first, last).await

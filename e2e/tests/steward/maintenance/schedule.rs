@@ -39,7 +39,7 @@ async fn all_members_are_defragmented_by_schedule() -> anyhow::Result<()> {
     // The schedule is due every minute.
     rig.wait_until("all databases are small", async || all_small(&rig).await)
         .await?;
-    writer.wait_for_writes(&rig, 5).await?;
+    writer.wait_for_writes(5).await?;
     writer.stop().await?;
     check_order(&rig)?;
     // Not who leads now: there may have been an election as well.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use e2e::WriteProbe;
 use etcd_client::{Member, MemberAddOptions};
 use serde_json::json;
 use testkit::{
     rig::{Rig, Setup},
     steps::{expect_error, kill_and_remove_third},
+    writer::Writer,
 };
 use tokio::time::{Instant, timeout};
 
@@ -18,7 +18,7 @@ async fn writes_go_on_while_members_join() -> anyhow::Result<()> {
     let mut rig = Rig::start(Setup::single().with_steady_leader()).await?;
     rig.put("/kept/", 20).await?;
     let term = rig.term().await?;
-    let probe = WriteProbe::start_with_members(vec![rig.members[0].client_url()]).await?;
+    let writer = Writer::start(&rig, Duration::from_millis(50)).await?;
     rig.resize(3)?;
     // Stewards start again when their configuration changes. This is faster.
     rig.members[0].kill_steward();
@@ -54,7 +54,7 @@ async fn writes_go_on_while_members_join() -> anyhow::Result<()> {
         .etcd_metric("etcd_server_learner_promote_successes")
         .await?;
     ensure!(promoted >= 2.0, "only {promoted} members joined as learners");
-    probe.stop().await
+    writer.stop_and_check().await
 }
 
 /// A learner that never starts is removed after a timeout, which is logged. Others can join then.

@@ -1,16 +1,18 @@
 //! With the feature gate `EtcdMember` off, members report in their Leases. They still restart one at a time, and take what
 //! they have recorded with them when the gate is switched.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, ensure};
 use api::{
     names,
     v1alpha1::{EtcdMemberStatus, find_condition},
 };
-use e2e::WriteProbe;
 use serde_json::json;
 use testkit::{
     member::Member,
     rig::{Rig, Setup},
+    writer::Writer,
 };
 
 /// The statuses of all members, if each reports in one kind of objects only.
@@ -101,8 +103,7 @@ async fn the_gate_etcd_member_is_switched_while_clients_write() -> anyhow::Resul
     );
     wait_until_renewed(&rig, rig.put("/first/", 5).await?).await?;
 
-    let urls: Vec<_> = rig.members.iter().map(Member::client_url).collect();
-    let probe = WriteProbe::start_with_members(urls).await?;
+    let writer = Writer::start(&rig, Duration::from_millis(50)).await?;
     rig.change_options(json!({"snapshot-count": 5000}))?;
     let restarted = wait_until_restarted(&rig, &first).await?;
 
@@ -137,7 +138,7 @@ async fn the_gate_etcd_member_is_switched_while_clients_write() -> anyhow::Resul
     let revision = rig.put("/last/", 5).await?;
     rig.wait_until_stored(revision).await?;
     wait_until_renewed(&rig, revision).await?;
-    probe.stop().await?;
+    writer.stop_and_check().await?;
     let now: Vec<_> = rig.members.iter().map(Member::etcd_pid).collect();
     ensure!(processes == now, "an etcd was restarted");
     Ok(())

@@ -9,7 +9,6 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use api::{steward::tls, v1alpha1::Etcd};
-use e2e::WriteProbe;
 use etcd_controller::{
     Images,
     build::config::config_map,
@@ -22,8 +21,8 @@ use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use serde_json::json;
 use testkit::{
-    member::Member,
     rig::{Rig, Setup},
+    writer::Writer,
 };
 use tokio::time::sleep;
 
@@ -127,8 +126,7 @@ async fn ca_and_certificate_of_the_peers_change_under_load() -> anyhow::Result<(
     let mut rig = Rig::new(Setup::without_backups(3, "3.6"))?;
     let first = controller.reconcile(&rig)?.tls.etcd;
     start_with_peer_tls(&mut rig, &first).await?;
-    let urls: Vec<_> = rig.members.iter().map(Member::client_url).collect();
-    let probe = WriteProbe::start_with_members(urls).await?;
+    let writer = Writer::start(&rig, Duration::from_millis(50)).await?;
 
     controller.referenced.secrets.extend(certificates()?);
     let (begun, mut current, mut steps) = (Instant::now(), first, Vec::new());
@@ -159,6 +157,6 @@ async fn ca_and_certificate_of_the_peers_change_under_load() -> anyhow::Result<(
         wanted.as_ref().and_then(|data| data.get("ca.crt")) == current.get(tls::PEER_CA),
         "the old CA is left"
     );
-    probe.stop().await?;
+    writer.stop_and_check().await?;
     rig.wait_until_ready().await
 }

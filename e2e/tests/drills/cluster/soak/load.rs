@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use api::names;
-use e2e::{TestNamespace, api_server::ApiServer, namespace::WAIT_TIMEOUT, probe::client_address};
+use e2e::{TestNamespace, api_server::ApiServer, client::client_address, namespace::WAIT_TIMEOUT};
 use futures::StreamExt as _;
 use k8s_openapi::api::{
     coordination::v1::Lease,

@@ -132,7 +132,7 @@ impl Usage {
             fs::read_dir(format!("/proc/{pid}/fd"))?.count(),
         );
         if let Some(port) = metrics_port {
-            let address = e2e::probe::pod_address(pod);
+            let address = e2e::client::pod_address(pod);
             let url = format!("http://{}:{port}/metrics", address.context("an address")?);
             let metrics = execute("curl", &["-fsS", "--noproxy", "*", "--max-time", "3", &url]).await?;
             let series = metrics

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Mistake {
+pub enum Mistake {
     EtcdImage,
     StewardImage,
     PriorityClass,
@@ -13,7 +13,7 @@ pub(crate) enum Mistake {
 }
 
 impl Mistake {
-    pub(crate) const ALL: [Self; 6] = [
+    pub const ALL: [Self; 6] = [
         Self::EtcdImage,
         Self::StewardImage,
         Self::PriorityClass,
@@ -23,7 +23,7 @@ impl Mistake {
     ];
 
     /// Puts the mistake into the spec of an Etcd.
-    pub(crate) fn make(self, spec: &mut Value) {
+    pub(super) fn make(self, spec: &mut Value) {
         match self {
             Self::EtcdImage => spec["etcd"]["image"] = json!("localhost/misspelled:3.6"),
             Self::StewardImage => spec["backup"]["image"] = json!("localhost/misspelled:dev"),
@@ -36,7 +36,7 @@ impl Mistake {
     }
 
     /// A word that a message about this mistake has to contain.
-    pub(crate) fn cause(self) -> &'static str {
+    pub(super) fn cause(self) -> &'static str {
         match self {
             Self::EtcdImage | Self::StewardImage | Self::PriorityClass | Self::StoreSecret => "misspelled",
             Self::CpuRequest => "cpu",

@@ -71,19 +71,3 @@ fn a_deletion_leaves_a_majority_of_the_voters() {
         assert_eq!(checked.is_ok(), is_safe, "{others} of {voters}");
     }
 }
-
-#[test]
-fn each_acknowledged_write_is_found() {
-    let acknowledged = ["a", "b"].map(str::to_owned);
-    check_writes(&acknowledged, &names("a b unanswered"), "etcd").unwrap();
-    expect_error(
-        check_writes(&acknowledged, &names("b"), "etcd"),
-        "1 of 2 acknowledged",
-    )
-    .unwrap();
-    expect_error(
-        check_writes(&[], &names("a"), "etcd"),
-        "no write was acknowledged",
-    )
-    .unwrap();
-}

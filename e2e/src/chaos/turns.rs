@@ -2,29 +2,22 @@
 
 use std::{fs, path::Path};
 
-use anyhow::ensure;
 use api::{names, v1alpha1::Etcd};
-use e2e::{
-    edits::Edit,
-    namespace::etcd,
-    store::Store,
-    tasks::{ABANDONED, snapshot},
-};
 use etcd_client::PutOptions;
 use kube::api::DeleteParams;
 use serde_json::{Value, json};
 use testkit::{age, eventually::eventually_within, machine::execute};
 
-use super::{HEAL_TIMEOUT, Run};
-use crate::{ETCD, schedule::Turn};
+use super::{ETCD, Fault, HEAL_TIMEOUT, Run, Turn};
+use crate::{edits::Edit, namespace::etcd, store::Store, tasks::snapshot};
 
 /// The key whose lease nobody renews.
-const LEASED: &str = "/leased";
+pub(super) const LEASED: &str = "/leased";
 
 impl Run {
     /// `name` is unique within the run.
     pub(super) async fn take_turn(&mut self, name: &str, turn: Turn) -> anyhow::Result<()> {
-        eventually_within(HEAL_TIMEOUT, async || self.check_tasks_have_ended().await).await?;
+        self.wait_for_tasks().await?;
         self.heal().await?;
         match turn {
             Turn::Lease => eventually_within(HEAL_TIMEOUT, async || self.put_with_lease().await).await,
@@ -56,18 +49,6 @@ impl Run {
             Turn::LoseVolume => Box::pin(self.lose_volume(name)).await,
             Turn::VolumesComeBack => Box::pin(self.bring_volumes_back(name)).await,
         }
-    }
-
-    pub(super) async fn check_that_nothing_came_back(&self) -> anyhow::Result<()> {
-        ensure!(
-            self.ns.count_keys("t1-0", ABANDONED).await? == 0,
-            "an abandoned history is back"
-        );
-        ensure!(
-            self.ns.count_keys("t1-0", LEASED).await? == 0,
-            "a key has outlived its lease"
-        );
-        Ok(())
     }
 
     async fn edit_backup(&mut self, field: &str, value: Value) -> anyhow::Result<()> {
@@ -116,17 +97,16 @@ impl Run {
         let kept = self.store_all_writes(name).await?;
         self.history.records().is_switched_off = true;
         self.ns.abandon_a_write(name).await?;
-        self.history.records().acknowledged.truncate(kept);
+        self.writer.forget_after(kept);
         self.heal().await
     }
 
     /// An only member loses what wasn't stored yet.
-    async fn lose_volume(&self, name: &str) -> anyhow::Result<()> {
+    async fn lose_volume(&mut self, name: &str) -> anyhow::Result<()> {
         let kept = self.store_all_writes(name).await?;
-        self.history.records().is_harmed = true;
-        self.ns.delete_volume(0).await?;
+        self.inject(Fault::DeleteVolume(0)).await?;
         if self.etcd.replicas() == 1 {
-            self.history.records().acknowledged.truncate(kept);
+            self.writer.forget_after(kept);
         }
         self.heal().await
     }
@@ -134,7 +114,7 @@ impl Run {
     /// Returns how many of the acknowledged writes are in the backups for sure.
     async fn store_all_writes(&self, name: &str) -> anyhow::Result<usize> {
         self.wait_for_backups().await?;
-        let stored = self.history.records().acknowledged.len();
+        let stored = self.writer.count();
         self.ns
             .run_task(&format!("{name}-delta"), &snapshot("delta"))
             .await?;

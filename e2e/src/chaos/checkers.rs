@@ -9,16 +9,16 @@ use api::{
     v1alpha1::{Condition, find_condition},
 };
 
-use crate::history::Sample;
+use super::history::Sample;
 
-pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The status may lag behind by so many samples: a minute, and more on a busy machine.
-pub(crate) const LAG: usize = 30;
+pub(super) const LAG: usize = 30;
 /// An outage of so many samples is more than an election.
 const OUTAGE: usize = 10;
 
 /// Fails if the newest samples all show the same contradiction, or an outage that only Druid can have caused.
-pub(crate) fn check_samples(samples: &[Sample]) -> anyhow::Result<()> {
+pub(super) fn check_samples(samples: &[Sample]) -> anyhow::Result<()> {
     let refuse = |number: usize, what: &str, is: fn(&Sample) -> bool| {
         let lasted = samples.iter().rev().take_while(|sample| is(sample)).count();
         ensure!(lasted < number, "{what}: {:?}", samples.last());
@@ -49,7 +49,7 @@ fn says(sample: &Sample, condition: &str) -> bool {
 }
 
 /// Whether the samples since a mistake name its cause. Fails when they should have by now.
-pub(crate) fn names_cause(samples: &[Sample], cause: &str) -> anyhow::Result<bool> {
+pub(super) fn names_cause(samples: &[Sample], cause: &str) -> anyhow::Result<bool> {
     let mut messages = samples.iter().flat_map(|sample| &sample.messages);
     let is_named = messages.any(|message| message.contains(cause));
     ensure!(
@@ -62,7 +62,7 @@ pub(crate) fn names_cause(samples: &[Sample], cause: &str) -> anyhow::Result<boo
 
 /// Fails if Druid has deleted the pod of a voter, and the `others` that have served are no majority. Fewer than three
 /// voters can't be updated without an outage.
-pub(crate) fn check_deletion(
+pub(super) fn check_deletion(
     pod: &str,
     others: &BTreeSet<String>,
     voters: &BTreeSet<String>,
@@ -70,24 +70,6 @@ pub(crate) fn check_deletion(
     let left = voters.intersection(others).count();
     if voters.len() >= 3 && voters.contains(pod) && left < majority(voters.len()) {
         bail!("Druid has cost the quorum: it deleted {pod}, which leaves {others:?} of {voters:?}");
-    }
-    Ok(())
-}
-
-/// Fails if a key whose write was acknowledged isn't among the keys of `place`.
-pub(crate) fn check_writes(
-    acknowledged: &[String],
-    found: &BTreeSet<String>,
-    place: &str,
-) -> anyhow::Result<()> {
-    ensure!(!acknowledged.is_empty(), "no write was acknowledged");
-    let lost: Vec<_> = acknowledged.iter().filter(|key| !found.contains(*key)).collect();
-    if let Some(first) = lost.first() {
-        bail!(
-            "{} of {} acknowledged writes aren't in {place}, from {first} on",
-            lost.len(),
-            acknowledged.len()
-        );
     }
     Ok(())
 }

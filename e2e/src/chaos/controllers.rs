@@ -2,17 +2,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use e2e::controllers::scale_installed;
 use kube::Client;
 use tokio::{sync::Mutex, task::JoinHandle, time::sleep};
 
+use crate::controllers::scale_installed;
+
 /// The lock is held while a controller is stopped.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Controllers(Arc<Mutex<()>>);
+pub struct Controllers(Arc<Mutex<()>>);
 
 impl Controllers {
     /// Stops a controller for a time. The task starts it again even if the run fails meanwhile.
-    pub(crate) async fn stop(
+    pub(super) async fn stop(
         &self,
         client: Client,
         name: &'static str,
@@ -27,11 +28,11 @@ impl Controllers {
         })
     }
 
-    pub(crate) fn are_running(&self) -> bool {
+    pub(super) fn are_running(&self) -> bool {
         self.0.try_lock().is_ok()
     }
 
-    pub(crate) async fn wait_until_running(&self) {
+    pub async fn wait_until_running(&self) {
         drop(self.0.lock().await);
     }
 }
