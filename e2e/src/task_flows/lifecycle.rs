@@ -118,11 +118,7 @@ async fn expire(ns: &TestNamespace, store: Store) -> anyhow::Result<()> {
         ns.wait_until_deleted::<Job>(&format!("{name}-worker")).await?;
         ns.wait_for_events(end, name, 1).await?;
     }
-    ensure!(
-        ns.restored_keys(Store::Local, None).await?.len() == 300,
-        "the copy lacks keys"
-    );
-    Ok(())
+    ns.check_restored_keys(Store::Local, "/a/", 300).await
 }
 
 /// A GitOps tool creates a task again and again.

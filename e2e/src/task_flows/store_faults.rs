@@ -1,6 +1,5 @@
 //! Snapshots and compactions while their store is down or hangs.
 
-use anyhow::ensure;
 use api::v1alpha1::{
     EtcdOpsTask,
     TaskState::{Failed, InProgress, Pending},
@@ -44,11 +43,7 @@ pub async fn disturb_snapshots(store: Store) -> anyhow::Result<()> {
         ns.signal("t1-0", "etcd-steward", "KILL").await?;
         gate.set(LinkMode::Open);
         ns.task_result("patient").await?;
-        ensure!(
-            ns.restored_keys(store, None).await?.len() == 10,
-            "keys are missing"
-        );
-        Ok(())
+        ns.check_restored_keys(store, "/a/", 10).await
     })
     .await
 }

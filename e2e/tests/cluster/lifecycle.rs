@@ -29,8 +29,7 @@ async fn an_etcd_wakes_up_with_the_keys_of_its_final_snapshot() -> Result<()> {
         let awake = ns.start_with_store(1, &ns.store(Store::S3, "s3").await?).await?;
         ns.put_keys("t1-0", "/kept/", 3).await?;
         ns.hibernate().await?;
-        let stored = ns.restored_keys(Store::S3, None).await?;
-        ensure!(stored.len() == 3, "the backups have {stored:?}");
+        ns.check_restored_keys(Store::S3, "/kept/", 3).await?;
         ns.start_etcd(&awake).await?;
         ensure!(ns.count_keys("t1-0", "/kept/").await? == 3, "keys are missing");
         Ok(())

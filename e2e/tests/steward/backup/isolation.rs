@@ -54,7 +54,10 @@ async fn a_full_snapshot_stays_within_the_ephemeral_storage() -> anyhow::Result<
     rig.wait_until_backups_work().await?;
     rig.fill("/large/", 4).await?;
     let (status, answer) = rig.members[0].call("POST", "/snapshot/full").await?;
-    ensure!(status != 200, "{answer}");
+    ensure!(
+        status != 200 && answer["reason"] == "ScratchSpace",
+        "{status}: {answer}"
+    );
     rig.wait_until_stored(rig.put("/after/", 1).await?).await?;
     rig.wait_for_condition("BackupReady", "spec.backup.scratchVolume")
         .await?;

@@ -47,7 +47,7 @@ async fn a_leader_hands_over_before_it_leaves() -> anyhow::Result<()> {
         .await?
         .err()
         .context("it was removed")?;
-    ensure!(!refused.message().is_empty(), "{refused:?}");
+    ensure!(refused.message().contains("ask for a quorum"), "{refused:?}");
     rig.members[1].start()?;
     rig.wait_until("the other one can be removed", async || {
         rig.members[0].remove_member("t1-1").await??;
@@ -81,7 +81,7 @@ async fn a_member_that_the_others_need_is_not_removed() -> anyhow::Result<()> {
         Ok(())
     })
     .await?;
-    ensure!(names(&rig, 0).await?.len() == 3);
+    ensure!(names(&rig, 0).await? == ["t1-0", "t1-1", "t1-2"]);
     // The member that is down can be removed: the others have a quorum without it.
     rig.wait_until("the member that is down is removed", async || {
         rig.members[0].remove_member("t1-1").await??;
