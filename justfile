@@ -89,11 +89,13 @@ test-release profile="dev": down up
 one program *filter: build
     {{ scenarios }} --test {{ program }} {{ filter }}
 
-# Scenarios that measure time, for a quiet machine: long outages, large databases, much load
+# Scenarios that measure time, for a quiet machine. The longest, `soak` and `shake_controllers`, only run if you name them
 [group("by hand")]
 drill *filter: install
     {{ cluster }}/stores.sh up gcs
-    {{ unlimited }} --test drills {{ filter }} -- --skip shake_controllers --skip soak:: {{ if env("ETCD_DRUID", "") == "" { "--skip takeover::" } else { "" } }}
+    {{ unlimited }} --test drills {{ filter }} -- \
+      {{ if filter =~ "soak|shake_controllers" { "" } else { "--skip shake_controllers --skip soak::" } }} \
+      {{ if env("ETCD_DRUID", "") == "" { "--skip takeover::" } else { "" } }}
 
 # Compare restore plans, retention and start-ups with a model, in so many random lives. `model 1 17` repeats seed 17
 [group("by hand")]
@@ -105,41 +107,21 @@ model lives="100000" seed=`date +%s`:
 model-changes lives="1000" seed=`date +%s` profile="dev":
     MODEL_LIVES={{ lives }} MODEL_SEED={{ seed }} {{ unlimited }} --cargo-profile {{ profile }} --test changes each_change
 
-# Test both models: one has to fail with each Druid that lacks a rule
-[group("by hand")]
-model-mutants *names:
-    e2e/mutants/model/run.sh {{ names }}
-
 # Inject random faults under load, and check that no acknowledged write is lost. `shake 1 17` repeats seed 17
 [group("by hand")]
 shake runs="20" seed=`date +%s` parallel="4": build
     {{ tools }} kubernetes
     SHAKE_RUNS={{ runs }} SHAKE_SEED={{ seed }} SHAKE_PARALLEL={{ parallel }} {{ unlimited }} --test shaker
 
-# Test the shaker: it has to fail with each steward that lacks a safeguard. `shake-mutants deltas-wait` tries one of them
-[group("by hand")]
-shake-mutants *names: build
-    e2e/mutants/run.sh {{ names }}
-
 # The shaker in the dev cluster: random edits, mistakes, tasks, kills and evictions. `shake-cluster 1 17` repeats seed 17
 [group("by hand")]
 shake-cluster runs="30" seed=`date +%s` parallel="4": install
     SHAKE_RUNS={{ runs }} SHAKE_SEED={{ seed }} SHAKE_PARALLEL={{ parallel }} {{ unlimited }} --test cluster_shaker
 
-# Test the shaker in the dev cluster: it has to fail with each Druid that lacks a safeguard
+# Test the random tests: they have to fail with each Druid that lacks a safeguard. The kinds are steward, cluster and model
 [group("by hand")]
-shake-cluster-mutants *names: install
-    e2e/mutants/cluster/run.sh {{ names }}
-
-# Make random edits of an Etcd while its controllers are killed again and again. `shake-controllers 1 17` repeats seed 17
-[group("by hand")]
-shake-controllers runs="20" seed=`date +%s`: install
-    SHAKE_RUNS={{ runs }} SHAKE_SEED={{ seed }} {{ unlimited }} --test drills shake_controllers
-
-# A kube-apiserver's load with faults of nodes, network and store: no write may be lost, and nothing of Druid may grow
-[group("by hand")]
-soak minutes="60": install
-    SOAK_MINUTES={{ minutes }} {{ unlimited }} --test drills soak::
+mutants kind *names:
+    e2e/mutants/{{ if kind == "steward" { "" } else { kind + "/" } }}run.sh {{ names }}
 
 # Fuzz the parsers for so many seconds each: bolt, wal, delta, names, manifest. `fuzz 60 wal` runs one of them
 [group("by hand")]

@@ -37,6 +37,7 @@ finds() { # finds NAME: whether a seed tells the mutant from the steward
   die "$1 isn't found by the seeds ${seeds[*]}"
 }
 
+just build
 for name in "${names[@]}"; do
   say "build $name"
   mkdir -p "$built/../mutant-$name"
