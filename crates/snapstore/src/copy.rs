@@ -45,8 +45,9 @@ use crate::{
     chain::Chain,
     error::{Error, ErrorKind, Result},
     listing::{Listing, OrphanedManifest, StoredSnapshot},
+    manifest_index::ManifestIndex,
     name::SnapshotName,
-    retention::{self, Manifests, Rules},
+    retention::{self, Rules},
     snapshot_store::SnapshotStore,
 };
 
@@ -64,7 +65,7 @@ pub struct CopyOptions {
     /// Copy only so many of the newest chains.
     pub max_backups: Option<usize>,
     /// Copy only what retention keeps by these rules and the manifests of the source.
-    pub retention: Option<(Rules, Arc<Manifests>)>,
+    pub retention: Option<(Rules, Arc<ManifestIndex>)>,
     /// Full snapshots that the policy doesn't count as verified, see [`retention::plan`]. Names without
     /// `.final`.
     pub unverified: BTreeSet<SnapshotName>,

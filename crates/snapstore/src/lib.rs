@@ -25,6 +25,7 @@ pub mod lineage;
 mod listing;
 mod local;
 pub mod manifest;
+mod manifest_index;
 pub mod name;
 mod open;
 mod pages;
@@ -53,6 +54,7 @@ pub use crate::{
     environment::Environment,
     error::{Error, ErrorKind, Result},
     listing::{Chunk, Layout, Listing, OrphanedManifest, StoredSnapshot, UnknownObject},
+    manifest_index::ManifestIndex,
     name::SnapshotName,
     rate::MinimumRate,
     retry::RetryPolicy,

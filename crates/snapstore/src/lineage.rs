@@ -113,15 +113,23 @@ pub struct Origin {
 impl Origin {
     /// Merges the origins of snapshots into one for each cluster.
     pub fn by_cluster(origins: impl IntoIterator<Item = Self>) -> Vec<Self> {
-        let mut clusters = BTreeMap::<String, Self>::new();
-        for origin in origins {
-            if let Some(known) = clusters.get_mut(&origin.cluster) {
-                known.merge(origin);
-            } else {
-                clusters.insert(origin.cluster.clone(), origin);
+        Self::most_trusted(origins.into_iter().map(|origin| (origin, ())))
+    }
+
+    /// Like [`Self::by_cluster`], but of each cluster's origins only those with the highest trust are merged. So a forged
+    /// manifest can't alter what genuine ones say, and a cluster without genuine ones is still known to exist.
+    pub fn most_trusted<T: Ord>(origins: impl IntoIterator<Item = (Self, T)>) -> Vec<Self> {
+        let mut clusters = BTreeMap::<String, (Self, T)>::new();
+        for (origin, trust) in origins {
+            match clusters.get_mut(&origin.cluster) {
+                Some((_, highest)) if trust < *highest => {}
+                Some((known, highest)) if trust == *highest => known.merge(origin),
+                _ => {
+                    clusters.insert(origin.cluster.clone(), (origin, trust));
+                }
             }
         }
-        clusters.into_values().collect()
+        clusters.into_values().map(|(origin, _)| origin).collect()
     }
 
     /// Adds what another manifest says about the same cluster. Where they name different Etcds, the newer one wins.

@@ -42,13 +42,15 @@ impl StoredSnapshot {
         self.object.key.rsplit('/').next().unwrap_or_default()
     }
 
+    /// When the store received the snapshot. The store's clock is preferred, because all clusters share it.
+    pub fn stored_at(&self) -> Timestamp {
+        self.object.last_modified.unwrap_or(self.name.created_on)
+    }
+
     /// When the snapshot was taken: the time in its name, but no later than the store received it. The node's clock may
     /// have been ahead.
     pub fn taken_at(&self) -> Timestamp {
-        let named = self.name.created_on;
-        self.object
-            .last_modified
-            .map_or(named, |stored| stored.min(named))
+        self.stored_at().min(self.name.created_on)
     }
 }
 

@@ -26,7 +26,6 @@ mod chains;
 mod collect;
 mod decision;
 mod fulls;
-mod manifests;
 mod policy;
 mod rule;
 #[cfg(test)]
@@ -42,12 +41,12 @@ pub use self::{
     chains::{MIN_KEYS, is_key_loss},
     collect::{DeletionFailure, RetentionSummary, collect},
     decision::{Action, Decision},
-    manifests::Manifests,
     policy::{KeepFulls, Policy, Rules},
     rule::Rule,
 };
 use crate::{
     listing::{Listing, StoredSnapshot, UnknownObject},
+    manifest_index::ManifestIndex,
     name::NameError,
     store::Object,
 };
@@ -60,7 +59,7 @@ use crate::{
 /// Callers must delete in reverse order, so that what remains of a chain can be restored even if they are interrupted.
 pub fn plan<'a>(
     listing: &'a Listing,
-    manifests: &Manifests,
+    manifests: &ManifestIndex,
     rules: &Rules,
     is_verified: impl Fn(&StoredSnapshot) -> bool,
     now: Timestamp,
@@ -91,7 +90,7 @@ pub fn plan<'a>(
 }
 
 /// Returns the snapshots that [`plan`] treats as the Etcd's own, in all of its timelines.
-pub fn own_snapshots(listing: &Listing, manifests: &Manifests, rules: &Rules, now: Timestamp) -> Listing {
+pub fn own_snapshots(listing: &Listing, manifests: &ManifestIndex, rules: &Rules, now: Timestamp) -> Listing {
     let own = Timelines::new(listing, manifests, rules, now).own;
     let mut snapshots: Vec<_> = own
         .into_iter()

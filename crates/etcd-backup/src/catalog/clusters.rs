@@ -12,8 +12,6 @@
 //! 11:00 from `a`. If the manifest of the only full snapshot of `b` is lost, the manifests of its deltas still name
 //! `b`. So `b` is still chosen, the full snapshot is marked as unusable, and the restore stops instead of using `a`.
 
-use std::collections::BTreeSet;
-
 use snapstore::{SnapshotKind, SnapshotName, lineage::Origin, manifest::SnapshotMetadata};
 
 use super::RestorePoint;
@@ -62,12 +60,10 @@ pub(crate) struct ClusterQuery<'a> {
 /// Rejected manifests count only for a cluster that has no accepted ones. Its signing key may just be missing, and then
 /// the restore has to fail instead of choosing an earlier cluster.
 pub(crate) fn origins(snapshots: &[SnapshotClaim<'_>]) -> Vec<Origin> {
-    let accepted = snapshots.iter().filter(|snapshot| !snapshot.is_rejected);
-    let accepted: BTreeSet<_> = accepted.map(SnapshotClaim::cluster).collect();
-    let counted = snapshots
-        .iter()
-        .filter(|snapshot| !snapshot.is_rejected || !accepted.contains(&snapshot.cluster()));
-    Origin::by_cluster(counted.filter_map(|snapshot| snapshot.metadata?.origin(snapshot.name)))
+    Origin::most_trusted(snapshots.iter().filter_map(|snapshot| {
+        let is_accepted = !snapshot.is_rejected;
+        Some((snapshot.metadata?.origin(snapshot.name)?, is_accepted))
+    }))
 }
 
 impl ClusterQuery<'_> {

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 use snapstore::{
-    Listing, SnapshotStore, StoredSnapshot,
-    retention::{self, Decision, KeepFulls, Manifests, Policy, Rules},
+    Listing, ManifestIndex, SnapshotStore, StoredSnapshot,
+    retention::{self, Decision, KeepFulls, Policy, Rules},
 };
 use user_input::time_flags;
 
@@ -52,7 +52,7 @@ impl RetentionArgs {
 /// A store as retention sees it.
 pub(super) struct Survey {
     listing: Listing,
-    manifests: Manifests,
+    manifests: ManifestIndex,
     rules: Rules,
     /// False if an Etcd is named that has stored nothing here.
     has_backups: bool,
@@ -65,9 +65,9 @@ impl Survey {
         etcd_uid: Option<&str>,
     ) -> snapstore::Result<Self> {
         let listing = store.list().await?;
-        let mut manifests = Manifests::default();
+        let mut manifests = ManifestIndex::default();
         manifests.refresh(store, &listing).await?;
-        let cluster = manifests.latest_cluster(etcd_uid);
+        let cluster = manifests.latest_cluster(&listing, etcd_uid);
         Ok(Self {
             listing,
             manifests,

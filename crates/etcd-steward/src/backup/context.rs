@@ -15,7 +15,7 @@ use tracing::{debug, info};
 use super::{
     deduplicator::EventDeduplicator,
     findings::{
-        manifests::ManifestCache, origins::Origins, plausible_fulls::PlausibleFulls,
+        claims::PrefixClaims, manifests::SharedManifests, plausible_fulls::PlausibleFulls,
         verified::VerifiedSnapshots,
     },
     settings::BackupSettings,
@@ -61,8 +61,8 @@ pub(super) struct BackupContext {
     pub(super) kubernetes: Option<Kubernetes>,
     pub(super) metrics: Metrics,
     pub(super) verified: VerifiedSnapshots,
-    pub(super) origins: Origins,
-    pub(super) manifests: ManifestCache,
+    pub(super) claims: PrefixClaims,
+    pub(super) manifests: SharedManifests,
     pub(super) plausible_fulls: PlausibleFulls,
     /// The failures and warnings that were already logged and published as Events.
     pub(super) reported: EventDeduplicator,
@@ -81,8 +81,8 @@ impl BackupContext {
             kubernetes: dependencies.kubernetes,
             metrics: dependencies.metrics,
             verified: VerifiedSnapshots::default(),
-            origins: Origins::default(),
-            manifests: ManifestCache::default(),
+            claims: PrefixClaims::default(),
+            manifests: SharedManifests::default(),
             plausible_fulls: PlausibleFulls::default(),
             reported: EventDeduplicator::default(),
             state: Arc::default(),
@@ -158,7 +158,7 @@ impl BackupContext {
             owner_since: status
                 .cluster_id
                 .as_ref()
-                .and_then(|cluster| self.origins.since(cluster)),
+                .and_then(|cluster| self.claims.since(cluster)),
             ..SnapshotMetadata::default()
         })
     }
@@ -177,7 +177,7 @@ impl BackupContext {
     pub(super) fn origin(&self) -> Option<Origin> {
         let cluster = self.cluster_id()?;
         Some(Origin {
-            since: self.origins.since(&cluster).unwrap_or_else(Timestamp::now),
+            since: self.claims.since(&cluster).unwrap_or_else(Timestamp::now),
             until: Timestamp::now(),
             cluster,
             lineage: self.status.read(recorded_lineage),

@@ -19,7 +19,8 @@ pub(super) fn now() -> Timestamp {
     whole_seconds(Timestamp::now())
 }
 
-/// Records a request at the current time. All later manifests carry it, until [`note_write`] withdraws it.
+/// Records that a final snapshot was requested now. All later manifests carry the request. Writes within
+/// [`GRACE_PERIOD`] leave it standing, and the first write after that withdraws it: see [`note_write`].
 pub(super) fn record(context: &BackupContext) {
     context.update_state(|state| state.final_requested_at = Some(now()));
 }
@@ -28,7 +29,7 @@ pub(super) fn record(context: &BackupContext) {
 /// control plane migration, the store has the request that ended the source, which doesn't apply here.
 pub(super) async fn resume(context: &BackupContext, mut listing: Listing) -> Result<(), BackupError> {
     listing.snapshots.retain(|stored| {
-        let origin = context.origins.get(&stored.name);
+        let origin = context.manifests.origin_of(&stored.name);
         origin.is_none_or(|origin| origin.etcd_uid == context.settings.etcd_uid)
     });
     let requested_at = ending(context, &listing).await?.requested_at;

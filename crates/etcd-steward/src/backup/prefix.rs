@@ -13,7 +13,7 @@ use super::{
     chain::continuity::{last_event_happened, usable},
     context::BackupContext,
     final_request,
-    findings::precedence::{ClusterBackups, is_recent, must_yield_to, stored_at},
+    findings::precedence::{ClusterBackups, is_recent, must_yield_to},
     settings::BackupSettings,
 };
 use crate::backup_handle::BackupError;
@@ -37,22 +37,24 @@ impl PrefixClusters {
     /// Reads the manifests that are needed to tell the clusters apart, and sets this cluster's start time.
     pub(super) async fn read(context: &BackupContext, listing: &Listing) -> Result<Self, BackupError> {
         let cluster = context.cluster_id().ok_or(BackupError::ClusterIdUnknown)?;
-        let read = context.origins.read_listing(&context.store, listing, &cluster);
+        let read = context
+            .manifests
+            .look_up_listing(&context.store, listing, &cluster);
         read.await.map_err(|source| context.store_error(source))?;
-        let all = context.origins.clusters(listing).into_iter();
+        let all = context.manifests.clusters(listing).into_iter();
         let (own, mut others): (Vec<_>, Vec<_>) = all.partition(|backups| backups.origin.cluster == cluster);
         let own = own.into_iter().next();
         // The end of another cluster matters only before this cluster's first snapshot.
         if own.is_none() {
             for other in &mut others {
                 let snapshots = context
-                    .origins
+                    .manifests
                     .without_others(listing.clone(), &other.origin.cluster);
                 other.ending = final_request::ending(context, &snapshots).await?;
             }
         }
         let etcd_uid = context.settings.etcd_uid.as_deref();
-        context.origins.claim(&cluster, own.as_ref(), &others, etcd_uid);
+        context.claims.claim(&cluster, own.as_ref(), &others, etcd_uid);
         let origin = context.origin().ok_or(BackupError::ClusterIdUnknown)?;
         Ok(Self { origin, own, others })
     }
@@ -95,8 +97,8 @@ impl PrefixClusters {
         }
         let first = self.own.as_ref().map(|own| own.first_stored);
         let is_earlier = |stored: &StoredSnapshot| {
-            context.origins.is_unattributed(&stored.name)
-                && first.is_none_or(|first| stored_at(stored) < first)
+            context.manifests.is_unattributed(&stored.name)
+                && first.is_none_or(|first| stored.stored_at() < first)
         };
         if !listing.snapshots.iter().any(is_earlier) {
             return Ok(true);
@@ -105,7 +107,7 @@ impl PrefixClusters {
             cluster: UNATTRIBUTED_CLUSTER.to_owned(),
             location: context.store.location().to_owned(),
             newest: delta.name.to_string(),
-            at: stored_at(delta),
+            at: delta.stored_at(),
         })
     }
 
@@ -119,7 +121,7 @@ impl PrefixClusters {
         let (period, now) = (delta_period(&context.settings), Timestamp::now());
         let is_recent_delta = |stored: &&StoredSnapshot| {
             stored.name.kind == SnapshotKind::Delta
-                && context.origins.is_unattributed(&stored.name)
+                && context.manifests.is_unattributed(&stored.name)
                 && is_recent(stored.name.created_on, period, now)
         };
         match listing.snapshots.iter().rfind(is_recent_delta) {
@@ -135,7 +137,7 @@ impl PrefixClusters {
             return listing;
         }
         let own = &self.origin.cluster;
-        context.origins.without_others(listing, own)
+        context.manifests.without_others(listing, own)
     }
 }
 

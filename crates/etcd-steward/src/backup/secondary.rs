@@ -38,7 +38,7 @@ use super::{
     deduplicator::EventDeduplicator,
     fence::Fence,
     fenced_store::FencedStore,
-    findings::{manifests::ManifestCache, verified::VerifiedSnapshots},
+    findings::{manifests::SharedManifests, verified::VerifiedSnapshots},
     secrets,
 };
 
@@ -133,7 +133,7 @@ struct SecondarySync {
     verified: VerifiedSnapshots,
     compared: ComparisonCache,
     /// The manifests in the second store. Other Etcds may store their snapshots there, too.
-    manifests: ManifestCache,
+    manifests: SharedManifests,
     reported: EventDeduplicator,
 }
 
@@ -158,6 +158,7 @@ impl SecondarySync {
             ..context.retention_rules().map_err(unlisted)?
         };
         let (listing, manifests) = self.manifests.list(&secondary.store).await.map_err(unlisted)?;
+        self.manifests.retain_listed(&listing);
         let base = self.verify_base(context, secondary, &listing).await?;
         let is_verified = |full: &StoredSnapshot| base == Some(&full.name);
         let decisions = plan(&listing, &manifests, &rules, is_verified, Timestamp::now());
@@ -210,7 +211,7 @@ impl SecondarySync {
         let uncopied = |error: Error| SyncFailure::new("copy to the second store", &error);
         let (_, manifests) = context.manifests.list(&context.store).await.map_err(uncopied)?;
         let options = CopyOptions {
-            retention: Some((context.retention_rules().map_err(uncopied)?, manifests)),
+            retention: Some((context.retention_rules().map_err(uncopied)?, Arc::new(manifests))),
             unverified: context.plausible_fulls.implausible(),
             // Comparing the content at every run would cost too much. Snapshots that have manifests are compared by
             // their manifests, and the result is cached.

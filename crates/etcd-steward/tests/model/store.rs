@@ -6,10 +6,10 @@ use anyhow::{Context as _, Result, ensure};
 use etcd_backup::restore::{self, Plan, ReadManifest, Refusal, Rules};
 use etcd_storage::{auth::AuthState, object::RestoreTarget};
 use snapstore::{
-    Layout, Listing, Object, SnapshotName, StoredSnapshot,
+    Layout, Listing, ManifestIndex, Object, SnapshotName, StoredSnapshot,
     lineage::Origin,
     manifest::{Manifest, SnapshotMetadata},
-    retention::{self, Action, Manifests},
+    retention::{self, Action},
 };
 
 use crate::state::{State, time};
@@ -111,7 +111,7 @@ impl Store {
 
     /// Deletes the snapshots that Druid's retention doesn't retain.
     pub(crate) fn apply_retention(&mut self, rules: &retention::Rules, now: i64) {
-        let (listing, mut manifests) = (self.listing(), Manifests::default());
+        let (listing, mut manifests) = (self.listing(), ManifestIndex::default());
         for (name, snapshot) in &self.snapshots {
             manifests.insert(name.clone(), &snapshot.manifest.metadata);
         }

@@ -138,8 +138,10 @@ fn timed_out(source: &SnapshotStore, wait: &WaitForFinal, listing: Listing) -> R
 async fn has_ended(source: &SnapshotStore, listing: &Listing) -> bool {
     let now = Timestamp::now();
     let is_old = |stored: &StoredSnapshot| {
-        let stored_at = stored.object.last_modified.unwrap_or(stored.name.created_on);
-        stored_at.checked_add(SILENCE).is_ok_and(|silent| silent <= now)
+        stored
+            .stored_at()
+            .checked_add(SILENCE)
+            .is_ok_and(|silent| silent <= now)
     };
     listing.stored().all(is_old)
         && Ending::read(source, listing)

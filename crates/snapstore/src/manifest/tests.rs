@@ -15,9 +15,9 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::{
-    Body, Compression, Layout, Provider, SnapshotStore, StoreConfig, StoredSnapshot,
+    Body, Compression, Layout, ManifestIndex, Provider, SnapshotStore, StoreConfig, StoredSnapshot,
     copy::{CopyOptions, CopySummary, copy},
-    retention::{Manifests, Rules, collect, plan},
+    retention::{Rules, collect, plan},
 };
 
 const KEY: &str = "a key of at least thirty-two bytes";
@@ -255,7 +255,7 @@ async fn manifests_are_stored_copied_and_deleted_with_their_snapshots() {
     let listing = store_here.list().await.unwrap();
     let decisions = plan(
         &listing,
-        &Manifests::default(),
+        &ManifestIndex::default(),
         &rules,
         |_| true,
         Timestamp::now(),

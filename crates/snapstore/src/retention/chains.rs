@@ -8,7 +8,6 @@ use jiff::Timestamp;
 use super::{
     decision::{Action, Decision, Disposition},
     fulls::{self, Full},
-    manifests::Manifests,
     policy::Policy,
     rule::Rule,
     timelines::Timeline,
@@ -16,6 +15,7 @@ use super::{
 use crate::{
     chain::{self, Chain},
     listing::StoredSnapshot,
+    manifest_index::ManifestIndex,
 };
 
 /// If fewer keys than this are expected, no drop in their number counts as a loss.
@@ -45,7 +45,7 @@ impl Candidate<'_> {
 
 pub(super) struct Planner<'p> {
     pub(super) policy: &'p Policy,
-    pub(super) manifests: &'p Manifests,
+    pub(super) manifests: &'p ManifestIndex,
     /// What becomes of deltas that follow no full snapshot.
     pub(super) without_base: Disposition,
     pub(super) now: Timestamp,

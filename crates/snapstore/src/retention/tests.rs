@@ -91,7 +91,7 @@ fn plan<'a>(
         policy: *policy,
         ..Rules::default()
     };
-    super::plan(listing, &Manifests::default(), &rules, is_verified, now)
+    super::plan(listing, &ManifestIndex::default(), &rules, is_verified, now)
 }
 
 /// Each snapshot's last revision with what becomes of it.

@@ -6,10 +6,11 @@
 use etcd_storage::chain::SnapshotKind;
 use jiff::{SignedDuration, Timestamp};
 
-use super::{decision::Disposition, manifests::Manifests, policy::Rules, rule::Rule};
+use super::{decision::Disposition, policy::Rules, rule::Rule};
 use crate::{
     lineage::Origin,
     listing::{Listing, StoredSnapshot},
+    manifest_index::ManifestIndex,
 };
 
 /// How long an abandoned timeline stays whole. It may have writes that a rewind or a recovery has given up.
@@ -35,7 +36,12 @@ pub(super) struct Timelines<'a> {
 }
 
 impl<'a> Timelines<'a> {
-    pub(super) fn new(listing: &'a Listing, manifests: &Manifests, rules: &Rules, now: Timestamp) -> Self {
+    pub(super) fn new(
+        listing: &'a Listing,
+        manifests: &ManifestIndex,
+        rules: &Rules,
+        now: Timestamp,
+    ) -> Self {
         let all = listing.snapshots.iter();
         let Some(cluster) = &rules.cluster else {
             return Self {
@@ -47,15 +53,16 @@ impl<'a> Timelines<'a> {
             };
         };
         let of_other_etcd = Disposition::keep(Rule::OtherEtcd, None);
+        let all_clusters = manifests.clusters(listing);
         // Until a manifest names the present cluster, nothing tells which other clusters it has replaced.
-        let Some(present) = manifests.origins().find(|origin| origin.cluster == *cluster) else {
+        let Some(present) = all_clusters.iter().find(|origin| origin.cluster == *cluster) else {
             let kept = Disposition::keep(Rule::NoVerifiedChain, None);
             return Self {
                 foreign: all.map(|stored| (stored, kept)).collect(),
                 ..Self::default()
             };
         };
-        let clusters = own_clusters(present, manifests, rules);
+        let clusters = own_clusters(present, &all_clusters, rules);
         // A period is over only once the present cluster has stored a snapshot after its end. The clock alone isn't
         // enough: while the cluster hibernates or its backups fail, nobody would notice a mistake.
         let retain_for = |rule, from: Timestamp, time: SignedDuration| {
@@ -79,8 +86,8 @@ impl<'a> Timelines<'a> {
         let only_cluster = manifests.only_cluster(listing);
         for stored in all {
             let named = match manifests.get(stored) {
-                Some(summary) => summary.cluster.as_deref(),
-                // `Manifests::refresh` doesn't read the manifests of deltas if all full snapshots name one cluster.
+                Some(_) => manifests.cluster_of(&stored.name),
+                // `ManifestIndex::refresh` doesn't read the manifests of deltas if all full snapshots name one cluster.
                 None => only_cluster
                     .filter(|_| stored.name.kind == SnapshotKind::Delta && stored.manifest.is_some()),
             };
@@ -110,14 +117,14 @@ impl<'a> Timelines<'a> {
 ///
 /// Clusters of another Etcd are left out even if `present` was restored from one: that Etcd may only be hibernating,
 /// and still need its backups.
-fn own_clusters<'m>(present: &'m Origin, manifests: &'m Manifests, rules: &Rules) -> Vec<&'m Origin> {
+fn own_clusters<'m>(present: &'m Origin, all: &'m [Origin], rules: &Rules) -> Vec<&'m Origin> {
     let is_own = |other: &Origin| match &other.etcd_uid {
         Some(uid) => present.was_run_by(uid),
         // Manifests of release 304eeaf name no Etcd.
         None => !rules.is_second_store,
     };
-    let mut clusters: Vec<_> = manifests
-        .origins()
+    let mut clusters: Vec<_> = all
+        .iter()
         .filter(|other| present.replaces(other) && is_own(other))
         .collect();
     clusters.sort_by_key(|origin| origin.since);

@@ -20,7 +20,7 @@ pub(in crate::backup) struct ExternalSnapshots {
 
 impl ExternalSnapshots {
     /// Returns the newest full snapshot that is newer than the owner's, and provably of this cluster. The caller must
-    /// have read the listing's manifests into `context.origins`.
+    /// have read the listing's manifests into `context.manifests`.
     pub(in crate::backup) async fn newest(
         &mut self,
         context: &BackupContext,
@@ -31,7 +31,7 @@ impl ExternalSnapshots {
         self.rejected.retain(|name| listed.contains(name));
         let state = context.state();
         let is_own = |name: &SnapshotName| {
-            let origin = context.origins.get(name);
+            let origin = context.manifests.origin_of(name);
             origin.is_some_and(|origin| origin.cluster == cluster)
         };
         for full in newer_fulls(&state, listing, is_own) {

@@ -72,12 +72,14 @@ pub(in crate::backup) async fn lists_usable_full(
 ) -> Result<bool, snapstore::Error> {
     let mut fulls = context.store.list().await?.snapshots;
     fulls.retain(|stored| stored.name.kind == SnapshotKind::Full);
-    context.origins.read(&context.store, fulls.iter()).await?;
+    context.manifests.look_up(&context.store, &fulls).await?;
     let own = context.cluster_id();
-    Ok(fulls.iter().any(|full| match context.origins.get(&full.name) {
-        Some(origin) => Some(origin.cluster) == own,
-        None => unattributed.contains(&full.name),
-    }))
+    Ok(fulls
+        .iter()
+        .any(|full| match context.manifests.origin_of(&full.name) {
+            Some(origin) => Some(origin.cluster) == own,
+            None => unattributed.contains(&full.name),
+        }))
 }
 
 async fn is_not_found(context: &BackupContext, full: &StoredSnapshot) -> bool {

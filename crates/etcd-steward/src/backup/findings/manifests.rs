@@ -1,23 +1,117 @@
-//! Caches what retention needs from the manifests of one store.
+//! Shares one [`ManifestIndex`] among the backup tasks.
+//!
+//! A task reads manifests into a copy of the index, and merges the copy back. So no lock is held during a request, and
+//! retention in a slow store doesn't delay a delta snapshot. If two tasks race, a manifest is merely read twice.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use snapstore::{Listing, SnapshotStore, retention::Manifests};
-use tokio::sync::Mutex;
+use snapstore::{
+    Listing, ManifestIndex, Result, SnapshotKind, SnapshotName, SnapshotStore, StoredSnapshot,
+    lineage::Origin,
+};
 
-/// Clones share the cache.
+use super::precedence::ClusterBackups;
+
+/// The index of one store. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(in crate::backup) struct ManifestCache(Arc<Mutex<Arc<Manifests>>>);
+pub(in crate::backup) struct SharedManifests(Arc<Mutex<ManifestIndex>>);
 
-impl ManifestCache {
-    /// Lists the store, and reads the manifests that are new.
-    pub(in crate::backup) async fn list(
+impl SharedManifests {
+    fn index(&self) -> MutexGuard<'_, ManifestIndex> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lists the store, and returns the listing with a refreshed index that no other task changes.
+    pub(in crate::backup) async fn list(&self, store: &SnapshotStore) -> Result<(Listing, ManifestIndex)> {
+        let listing = store.list().await?;
+        let mut copy = self.index().clone();
+        let result = copy.refresh(store, &listing).await;
+        self.index().merge(&copy);
+        result.map(|()| (listing, copy))
+    }
+
+    /// See [`ManifestIndex::look_up`].
+    pub(in crate::backup) async fn look_up(
         &self,
         store: &SnapshotStore,
-    ) -> snapstore::Result<(Listing, Arc<Manifests>)> {
-        let listing = store.list().await?;
-        let mut manifests = self.0.lock().await;
-        Arc::make_mut(&mut manifests).refresh(store, &listing).await?;
-        Ok((listing, Arc::clone(&manifests)))
+        snapshots: &[StoredSnapshot],
+    ) -> Result<()> {
+        let mut copy = self.index().clone();
+        let result = copy.look_up(store, snapshots.iter().collect()).await;
+        self.index().merge(&copy);
+        result
+    }
+
+    /// Reads as many manifests as are needed to tell this cluster's snapshots from others. The manifests of deltas are
+    /// read only if the listing has a snapshot of another cluster, or an unattributed one.
+    pub(in crate::backup) async fn look_up_listing(
+        &self,
+        store: &SnapshotStore,
+        listing: &Listing,
+        own_cluster: &str,
+    ) -> Result<()> {
+        self.retain_listed(listing);
+        let is_full = |stored: &&StoredSnapshot| stored.name.kind == SnapshotKind::Full;
+        let fulls: Vec<_> = listing.snapshots.iter().filter(is_full).cloned().collect();
+        self.look_up(store, &fulls).await?;
+        let is_mixed = listing.snapshots.iter().any(|stored| {
+            self.is_of_other_cluster(&stored.name, own_cluster) || self.is_unattributed(&stored.name)
+        });
+        if is_mixed {
+            self.look_up(store, &listing.snapshots).await?;
+        }
+        Ok(())
+    }
+
+    pub(in crate::backup) fn retain_listed(&self, listing: &Listing) {
+        self.index().retain_listed(listing);
+    }
+
+    /// See [`ManifestIndex::assume`].
+    pub(in crate::backup) fn assume(&self, name: &SnapshotName, own: &Origin) {
+        self.index().assume(name, own);
+    }
+
+    /// See [`ManifestIndex::origin_of`].
+    pub(in crate::backup) fn origin_of(&self, name: &SnapshotName) -> Option<Origin> {
+        self.index().origin_of(name).cloned()
+    }
+
+    /// See [`ManifestIndex::is_unattributed`].
+    pub(in crate::backup) fn is_unattributed(&self, name: &SnapshotName) -> bool {
+        self.index().is_unattributed(name)
+    }
+
+    fn is_of_other_cluster(&self, name: &SnapshotName, own_cluster: &str) -> bool {
+        self.index()
+            .cluster_of(name)
+            .is_some_and(|cluster| cluster != own_cluster)
+    }
+
+    /// Groups the listed snapshots by cluster. Snapshots of unknown origin are left out. Signatures don't matter here:
+    /// another Etcd that writes to the same prefix has other keys.
+    pub(in crate::backup) fn clusters(&self, listing: &Listing) -> Vec<ClusterBackups> {
+        let mut clusters = Vec::<ClusterBackups>::new();
+        for stored in &listing.snapshots {
+            let Some(origin) = self.origin_of(&stored.name) else {
+                continue;
+            };
+            match clusters
+                .iter_mut()
+                .find(|backups| backups.origin.cluster == origin.cluster)
+            {
+                Some(backups) => backups.add(origin, stored),
+                None => clusters.push(ClusterBackups::new(origin, stored)),
+            }
+        }
+        clusters
+    }
+
+    /// Removes the snapshots of other clusters from a listing. Snapshots of unknown origin stay.
+    pub(in crate::backup) fn without_others(&self, mut listing: Listing, own_cluster: &str) -> Listing {
+        listing
+            .snapshots
+            .retain(|stored| !self.is_of_other_cluster(&stored.name, own_cluster));
+        listing
     }
 }

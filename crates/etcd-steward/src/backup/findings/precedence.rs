@@ -74,8 +74,8 @@ impl ClusterBackups {
     pub(in crate::backup) fn new(origin: Origin, stored: &StoredSnapshot) -> Self {
         Self {
             origin,
-            first_stored: stored_at(stored),
-            newest_stored: stored_at(stored),
+            first_stored: stored.stored_at(),
+            newest_stored: stored.stored_at(),
             newest_name: stored.name.to_string(),
             ending: Ending::default(),
         }
@@ -96,18 +96,13 @@ impl ClusterBackups {
 
     /// Adds another snapshot of the same cluster.
     pub(in crate::backup) fn add(&mut self, origin: Origin, stored: &StoredSnapshot) {
-        let at = stored_at(stored);
+        let at = stored.stored_at();
         self.origin.merge(origin);
         self.first_stored = self.first_stored.min(at);
         if at >= self.newest_stored {
             (self.newest_stored, self.newest_name) = (at, stored.name.to_string());
         }
     }
-}
-
-/// When the store received a snapshot. The store's clock is preferred, because all clusters share it.
-pub(in crate::backup) fn stored_at(stored: &StoredSnapshot) -> Timestamp {
-    stored.object.last_modified.unwrap_or(stored.name.created_on)
 }
 
 /// The cluster for which this one has to stop its backups, if any. `origin` describes this cluster, and `own` its

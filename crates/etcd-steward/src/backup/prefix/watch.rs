@@ -20,15 +20,13 @@ use crate::{
         context::BackupContext,
         findings::precedence::find_unaware,
     },
-    backup_handle::{BackupError, NewestChain},
+    backup_handle::BackupError,
 };
 
 /// The reason of the Event that a later cluster uses the same prefix. That cluster has to stop, and this one goes on.
 const PREFIX_SHARED: &str = "PrefixShared";
 /// How long the watch waits for a full snapshot that it has requested. The upload goes on after the timeout.
 const FULL_SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(1);
-/// A snapshot counts as missing after so many listings without it, because a single listing may predate the snapshot.
-const MAX_LISTINGS_WITHOUT: u32 = 2;
 /// A page of a listing has 1000 objects, and each snapshot has a manifest.
 const SNAPSHOTS_PER_PAGE: usize = 500;
 
@@ -63,8 +61,6 @@ struct PrefixWatch {
     listed: usize,
     /// Deltas that were there at the start, or that were checked. `None` before the first listing.
     seen_deltas: Option<HashSet<SnapshotName>>,
-    /// Consecutive listings without the newest snapshot.
-    listings_without: u32,
     alterations: Alterations,
     external_snapshots: ExternalSnapshots,
 }
@@ -80,18 +76,17 @@ impl PrefixWatch {
         let store_error = |source| context.store_error(source);
         let listing = context.store.list().await.map_err(store_error)?;
         self.listed = listing.snapshots.len();
-        self.check_presence(&chain, &listing)?;
-        self.alterations.check(&chain, &listing, &context.verified);
+        self.alterations.check(&chain, &listing, &context.verified)?;
         if let Some(origin) = context.origin() {
             // The manifests of the owner's chain needn't be read. But a restored cluster starts with the chain of its
             // predecessor, whose older snapshots must not be attributed to it.
             let own = |stored: &&StoredSnapshot| stored.name.created_on >= origin.since;
             for stored in chain.snapshots().filter(own) {
-                context.origins.insert_own(&stored.name, &origin);
+                context.manifests.assume(&stored.name, &origin);
             }
         }
         let new_deltas = self.new_deltas(&listing, context);
-        let read = context.origins.read(&context.store, new_deltas.iter());
+        let read = context.manifests.look_up(&context.store, &new_deltas);
         read.await.map_err(store_error)?;
         let clusters = PrefixClusters::read(context, &listing).await?;
         clusters.check_precedence(context)?;
@@ -104,26 +99,6 @@ impl PrefixWatch {
             let _ = found.try_send(full);
         }
         Ok(())
-    }
-
-    /// Fails if the newest full snapshot or the newest delta was removed from the store.
-    fn check_presence(&mut self, chain: &NewestChain, listing: &Listing) -> Result<(), BackupError> {
-        let is_listed = |name: &SnapshotName| {
-            let listed = listing.snapshots.iter().chain(&listing.awaiting_manifest);
-            listed
-                .filter(|stored| !stored.excluded)
-                .any(|stored| stored.name == *name)
-        };
-        let mut newest = chain.full.iter().chain(chain.deltas.last());
-        let Some(missing) = newest.find(|stored| !is_listed(&stored.name)) else {
-            self.listings_without = 0;
-            return Ok(());
-        };
-        self.listings_without += 1;
-        if self.listings_without < MAX_LISTINGS_WITHOUT {
-            return Ok(());
-        }
-        Err(BackupError::SnapshotMissing(missing.name.to_string()))
     }
 
     /// Deltas that have appeared since the start, and that this owner hasn't stored.
@@ -139,7 +114,7 @@ impl PrefixWatch {
         let listed: HashSet<_> = deltas().map(|stored| &stored.name).collect();
         seen.retain(|name| listed.contains(name));
         let is_new = |stored: &&StoredSnapshot| {
-            !seen.contains(&stored.name) && context.origins.get(&stored.name).is_none()
+            !seen.contains(&stored.name) && context.manifests.origin_of(&stored.name).is_none()
         };
         deltas().filter(is_new).cloned().collect()
     }
@@ -155,7 +130,7 @@ impl PrefixWatch {
     ) -> Result<(), BackupError> {
         let unattributed = new_deltas
             .iter()
-            .filter(|stored| context.origins.is_unattributed(&stored.name));
+            .filter(|stored| context.manifests.is_unattributed(&stored.name));
         let unattributed: Vec<_> = unattributed.collect();
         let Some(newest) = unattributed.last() else {
             return Ok(());

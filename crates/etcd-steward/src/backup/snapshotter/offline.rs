@@ -280,9 +280,9 @@ fn last_event_in(database: &StoredDatabase) -> io::Result<Option<LastEvent>> {
     Ok(last.as_ref().map(manifest_event))
 }
 
-/// Reads the events after the snapshot `newest` into a delta. Fails unless the database has `end`, the last event of
-/// that snapshot: a volume that was reset to an older copy may have other events at the same revisions. If `end` is
-/// `None`, this check is skipped.
+/// Reads the events after the snapshot `newest` into a delta, or returns `None` if there are none. If there are some,
+/// fails unless the database also has `end`, the last event of that snapshot: a volume that was reset to an older copy
+/// may have other events at the same revisions. If `end` is `None`, this check is skipped.
 fn read_delta(
     database: &StoredDatabase,
     newest: &StoredSnapshot,

@@ -74,8 +74,8 @@ impl OwnChain {
         clusters.check_recent_unattributed(context, &listing).await?;
         final_request::resume(context, listing.clone()).await?;
         let names = listing.snapshots.iter().map(|stored| &stored.name);
-        let unattributed =
-            names.filter(|name| name.kind == SnapshotKind::Full && context.origins.get(name).is_none());
+        let unattributed = names
+            .filter(|name| name.kind == SnapshotKind::Full && context.manifests.origin_of(name).is_none());
         let unattributed_fulls = unattributed.cloned().collect();
         if let Some(last_revision) = covered_by_restore {
             return Ok(Self {
@@ -139,7 +139,7 @@ async fn continuable_chain(
 /// Whether this cluster has replaced the snapshot's cluster, as a rewind or a recovery does. That timeline was
 /// abandoned on purpose, so a mismatch is no cause for a warning.
 fn is_of_replaced_cluster(context: &BackupContext, full: &StoredSnapshot) -> bool {
-    let origins = context.origin().zip(context.origins.get(&full.name));
+    let origins = context.origin().zip(context.manifests.origin_of(&full.name));
     origins.is_some_and(|(own, other)| own.replaces(&other))
 }
 
@@ -245,7 +245,7 @@ fn is_of_same_etcd(context: &BackupContext, chain: &NewestChain) -> bool {
     let origin = chain
         .full
         .as_ref()
-        .and_then(|full| context.origins.get(&full.name));
+        .and_then(|full| context.manifests.origin_of(&full.name));
     let etcd_uid = origin.and_then(|origin| origin.etcd_uid);
     etcd_uid.is_some() && etcd_uid == context.settings.etcd_uid
 }

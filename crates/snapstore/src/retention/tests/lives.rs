@@ -12,7 +12,7 @@ const UNSCHEDULED: Option<bool> = Some(false);
 #[derive(Default)]
 struct Store {
     listing: Listing,
-    manifests: Manifests,
+    manifests: ManifestIndex,
     rules: Rules,
     /// What the next manifests say.
     metadata: SnapshotMetadata,
