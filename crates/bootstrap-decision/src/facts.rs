@@ -144,7 +144,7 @@ impl Data {
     }
 }
 
-/// What the manifests in the store say about the timelines there.
+/// Which clusters have snapshots in the store, according to the manifests, and how far a restore would reach.
 #[derive(Debug, Clone, Default)]
 pub struct StoredTimelines {
     /// One entry for each cluster that has stored snapshots.

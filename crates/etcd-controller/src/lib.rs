@@ -38,8 +38,6 @@ use crate::{
     side_controllers::{backup_secrets, copy_grants, takeover_fleet, users},
 };
 
-pub use api::etcd_version;
-
 pub use crate::{
     config::{Config, Images, NetworkPeers, Takeover},
     model::{cluster, error, extra_options},

@@ -226,7 +226,8 @@ pub(super) fn outvoted_member<'a>(facts: &'a Facts, data_dir: &DataDir) -> Optio
             .get(member)
             .is_some_and(|record| record.id.is_some())
     };
-    // The older volumes that start before this one: they rank higher, or have started already.
+    // The peers that also lack the newest member's entries, and start before this member: they rank higher, or have
+    // started already. If they and this member make a quorum, it could lose those entries.
     let older =
         peers.filter(|&(index, member)| index < highest && ((index, member) > own || has_started(member)));
     (older.count() + 1 >= majority(data_dir.voters?)).then_some(newest)

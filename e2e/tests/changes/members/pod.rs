@@ -2,12 +2,12 @@
 
 use api::{
     MemberOrders,
+    etcd_version::EtcdVersion,
     steward::{
         FILE, POD_TEMPLATE_ENV, StewardConfig, etcd_config_hash, etcd_file, file_for_template, store_location,
     },
     v1alpha1::{EtcdMember, EtcdMemberSpec},
 };
-use etcd_controller::etcd_version::EtcdVersion;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value};
 use service::clock;

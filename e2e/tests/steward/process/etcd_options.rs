@@ -7,11 +7,11 @@ use std::{
 };
 
 use anyhow::ensure;
-use api::etcd_options::{EtcdOption, Kind, OPTIONS};
-use etcd_controller::{
+use api::{
+    etcd_options::{EtcdOption, Kind, OPTIONS},
     etcd_version::EtcdVersion,
-    extra_options::{check, convert},
 };
+use etcd_controller::extra_options::{check, convert};
 use serde_json::{Map, Value, json};
 use testkit::machine::{free_port, tool};
 

@@ -139,8 +139,9 @@ fn settled_size(ctx: StepContext<'_>, etcd: &Etcd) -> Option<u32> {
     is_settled.then_some(size)
 }
 
-/// Removes at most one member that etcd shouldn't list, or else reports an unknown voter. `size` is the number of the
-/// Etcd's own members.
+/// Removes at most one member from the cluster: an unreachable one of this Etcd whose ordinal is `size` or higher, or
+/// else one of `dismissed`, which `bootstrapWithExistingCluster` no longer names. If etcd lists neither, an unknown
+/// voter is reported, but not removed.
 async fn compare_member_list(
     ctx: StepContext<'_>,
     etcd: &Etcd,
