@@ -231,6 +231,7 @@ impl Bootstrap {
 
     /// Observes and decides once and, unless the decision is to wait or to refuse, records it and carries it out.
     async fn attempt(&self, attempts: &mut Attempts) -> Result<Attempt, BootstrapError> {
+        volume::settle_swap(&self.context.data_dir)?;
         Box::pin(restore::interrupted::roll_back_record(&self.context)).await?;
         let (decision, observation) = self.observe_and_decide(attempts).await;
         if let Some(recovery) = &observation.recovery {

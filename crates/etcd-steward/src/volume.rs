@@ -3,6 +3,7 @@
 //! # Invariants
 //!
 //! - Old data is renamed, never overwritten, so that a person can still use it if the new data turns out to be worse.
+//! - A swap is atomic: after a crash at any point, [`settle_swap`] leaves either the old data in place, or the new.
 //! - The first copy that is moved aside is *protected* by a marker file until the member votes on its new data. Later
 //!   copies come from failed attempts, and must not displace the only data that the member has voted on.
 //! - Besides the protected copy, only the newest one is kept. Otherwise repeated failures would fill the volume.
@@ -103,17 +104,49 @@ pub fn move_aside(data_dir: &Path) -> Result<(), VolumeError> {
     Ok(())
 }
 
+/// The folder into which a restore writes, beside the data directory.
+pub fn restored_path(data_dir: &Path) -> PathBuf {
+    data_dir.with_extension("restored")
+}
+
+/// The name that restored data has during a swap.
+fn incoming_path(data_dir: &Path) -> PathBuf {
+    data_dir.with_extension("incoming")
+}
+
 /// Puts `new` in the place of the data directory, which is moved aside.
+///
+/// That takes two renames, and between them there is no data directory. So `new` first gets a name that announces the
+/// swap, by which [`settle_swap`] tells a crash in between from lost data.
 pub fn replace(data_dir: &Path, new: &Path) -> Result<(), VolumeError> {
-    // Nothing slow may come between the two renames: a crash there leaves no data directory, which counts as lost data.
-    // So older copies are deleted afterwards.
+    let incoming = incoming_path(data_dir);
+    fs::rename(new, &incoming).map_err(VolumeError::at("rename", new))?;
+    sync(volume_of(data_dir))?;
     let kept = rename_aside(data_dir)?;
-    fs::rename(new, data_dir).map_err(VolumeError::at("move into its place", new))?;
+    fs::rename(&incoming, data_dir).map_err(VolumeError::at("move into its place", &incoming))?;
     sync(volume_of(data_dir))?;
     if let Some(kept) = kept {
         remove_older_copies(data_dir, &kept);
     }
     Ok(())
+}
+
+/// Completes an interrupted [`replace`] if the old data has left its place, and rolls it back otherwise. Idempotent.
+pub fn settle_swap(data_dir: &Path) -> Result<(), VolumeError> {
+    let incoming = incoming_path(data_dir);
+    let is_interrupted = SafePath::in_trusted_parent(&incoming).exists();
+    if !is_interrupted.map_err(VolumeError::at("look for", &incoming))? {
+        return Ok(());
+    }
+    let place = if is_empty(data_dir)? {
+        data_dir.to_owned()
+    } else {
+        restored_path(data_dir)
+    };
+    info!(to = %place.display(), "moving the restored data of an interrupted swap");
+    remove(&place)?;
+    fs::rename(&incoming, &place).map_err(VolumeError::at("rename", &incoming))?;
+    sync(volume_of(data_dir))
 }
 
 /// Renames the data directory, and protects it unless another copy is protected. Returns the two copies to keep, the
@@ -323,6 +356,26 @@ mod tests {
             assert_eq!(replaced.unwrap(), content);
         }
         assert_eq!(volume.copied_contents(), ["restored b", "voted"]);
+    }
+
+    #[test]
+    fn an_interrupted_swap_ends_with_the_old_data_or_the_new() {
+        for (was_moved_aside, expected) in [(false, "old"), (true, "new")] {
+            let volume = Volume(tempfile::tempdir().unwrap());
+            let data_dir = volume.data_dir();
+            for (folder, content) in [(&data_dir, "old"), (&incoming_path(&data_dir), "new")] {
+                fs::create_dir(folder).unwrap();
+                fs::write(folder.join("content"), content).unwrap();
+            }
+            if was_moved_aside {
+                move_aside(&data_dir).unwrap();
+            }
+            for _ in 0..2 {
+                settle_swap(&data_dir).unwrap();
+                assert_eq!(fs::read_to_string(data_dir.join("content")).unwrap(), expected);
+                assert_eq!(restored_path(&data_dir).exists(), !was_moved_aside);
+            }
+        }
     }
 
     /// The marker is written before the rename, so a crash in between leaves a marker that names no copy.

@@ -83,7 +83,7 @@ async fn check_data_dir(
 ) -> Data {
     match validate(context, cache).await {
         Verdict::Missing => Data::Missing,
-        // etcd, too, starts over if there is no log.
+        // Each start without data moves these remains aside first.
         Verdict::Uninitialized => {
             notes.push("etcd's first start ended before it had stored anything".to_owned());
             Data::Missing

@@ -99,7 +99,7 @@ pub(super) async fn write_data_dir(
     source: Source,
     first_revision: FirstRevision,
 ) -> Result<NewDataDir, RestoreError> {
-    let path = context.data_dir.with_extension("restored");
+    let path = volume::restored_path(&context.data_dir);
     let options = options(context, &source, first_revision, &path)?;
     let progress = Arc::new(RestoreProgress::new(
         context.status.clone(),

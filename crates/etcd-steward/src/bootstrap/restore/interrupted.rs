@@ -18,7 +18,7 @@ pub(in crate::bootstrap) async fn roll_back_record(context: &MemberContext) -> R
     if !matches!(recovery_mark::read(&context.volume), Ok(Some(_))) {
         return Ok(());
     }
-    let (identity, unused) = (context.identity(), context.data_dir.with_extension("restored"));
+    let (identity, unused) = (context.identity(), volume::restored_path(&context.data_dir));
     let Some(new) = cluster_of(&unused) else {
         return Ok(());
     };
@@ -53,7 +53,7 @@ mod tests {
     async fn a_cluster_that_never_started_is_forgotten() {
         let (volume, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let context = member_with_data(volume.path()).await;
-        let unused = context.data_dir.with_extension("restored");
+        let unused = volume::restored_path(&context.data_dir);
         std::fs::rename(member_with_data(other.path()).await.data_dir, &unused).unwrap();
         let old = cluster_of(&context.data_dir);
         let lineage = Lineage::from_iter([old.as_deref().unwrap(), "b", "a"]);

@@ -113,7 +113,13 @@ impl RestoredFrom {
 pub(in crate::bootstrap) fn finish_interrupted_report(status: &mut EtcdMemberStatus) {
     let has_made_cluster = status.restoration_of_cluster().is_some();
     let last = status.last_restoration.as_mut();
-    let Some(restoration) = last.filter(|last| last.status == RestorationStatus::InProgress) else {
+    let is_open = |last: &&mut Restoration| match last.status {
+        RestorationStatus::InProgress => true,
+        // An error in the middle of the swap fails the restore, and the next attempt completes the swap.
+        RestorationStatus::Failed => has_made_cluster,
+        _ => false,
+    };
+    let Some(restoration) = last.filter(is_open) else {
         return;
     };
     let decision = status.bootstrap.as_ref().map(|bootstrap| &bootstrap.decision);

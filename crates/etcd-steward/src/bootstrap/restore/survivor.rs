@@ -20,7 +20,7 @@ pub(super) async fn restore(
     first_revision: FirstRevision,
 ) -> Result<(NewDataDir, RestoredFrom), RestoreError> {
     let cluster = &recovery.source_cluster_id;
-    // An earlier attempt may have ended just after it had moved the data aside.
+    // The data may have been moved aside already, as by an interrupted swap of a steward before 0.4.0.
     let moved_aside = volume::protected_copy(&context.data_dir)?;
     for data_dir in [&context.data_dir].into_iter().chain(&moved_aside) {
         let database = find_database(data_dir).await?;
