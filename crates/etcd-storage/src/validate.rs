@@ -31,14 +31,18 @@ pub use self::database::{DatabaseSummary, StoredDatabase};
 
 /// Pause between two attempts to take the lock, as `flock` has no timeout.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// The file that etcd creates and deletes in each of its folders, to see whether it can write there.
+const WRITE_PROBE: &str = ".touch";
+/// bbolt begins a database with four pages. A file of this size has no room for any data.
+const NEW_DB_SIZE: u64 = 4 * 4096;
 
 /// The result of a validation. `reason` says what is wrong and where.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// There is no data directory, or it is empty.
     Missing,
-    /// etcd stopped during its first start, before it had a log. The database holds nothing yet, and etcd
-    /// will treat the directory as a new one.
+    /// etcd stopped during its first start, before its log had an entry. The directory holds nothing, and has to be
+    /// removed: with an empty log, etcd would wait for ever for a cluster whose members it doesn't know.
     Uninitialized,
     /// etcd can start from it.
     Valid(DataDir),
@@ -150,7 +154,7 @@ fn validate(
     }
     let (snap, wal) = (member.join("snap"), member.join("wal"));
     let path = snap.join("db");
-    if !exists(&wal)? && is_uninitialized(&snap, &path, lock_timeout)? {
+    if !exists(&wal)? && is_uninitialized(&member, lock_timeout)? {
         return Err(Rejection::Uninitialized);
     }
     for part in [&snap, &wal, &path] {
@@ -180,6 +184,9 @@ fn validate(
     } else {
         wal::read(&wal).map_err(from_wal)?
     };
+    if log.last_index == 0 && log.commit == 0 && is_uninitialized(&member, lock_timeout)? {
+        return Err(Rejection::Uninitialized);
+    }
     let snapshot = snap::find_newest(&snap, &log).map_err(from_snap)?;
     check_raft_index(&snap, &log, info.consistent_index)?;
     if valid.storage_version.is_none() {
@@ -202,20 +209,23 @@ fn open(path: &SafePath, lock_timeout: Duration) -> Result<(Db, u64), Rejection>
     Ok((Db::from_file(file).map_err(from_bolt)?, size))
 }
 
-/// Whether a data directory without a log was left by a first start that didn't finish: etcd creates the
-/// database first, and stores nothing in it before it has a log.
-fn is_uninitialized(snap: &SafePath, path: &SafePath, lock_timeout: Duration) -> Result<bool, Rejection> {
-    let names = match snap.names() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        names => names.map_err(|error| unreadable(snap, &error))?,
-    };
-    if names.iter().any(|name| snap.join(name) != *path) {
+/// Whether the folder `snap` is as etcd's first start leaves it until the log has an entry. etcd creates the folders,
+/// then an empty database, then an empty log, and may die in the middle of each.
+fn is_uninitialized(member: &SafePath, lock_timeout: Duration) -> Result<bool, Rejection> {
+    let (snap, path) = (member.join("snap"), member.join("snap/db"));
+    if !exists(&snap)? {
+        return has_only(member, &[WRITE_PROBE]);
+    }
+    if !has_only(&snap, &[WRITE_PROBE, "db"])? {
         return Ok(false);
     }
-    if !exists(path)? {
+    if !exists(&path)? {
         return Ok(true);
     }
-    let (db, _) = open(path, lock_timeout)?;
+    let db = match open(&path, lock_timeout) {
+        Err(Rejection::Invalid(_)) if file_size(&path)? <= NEW_DB_SIZE => return Ok(true),
+        opened => opened?.0,
+    };
     let info = DbInfo::read(&db).map_err(from_bolt)?;
     Ok(info.consistent_index == 0 && info.last_record == Revision::default() && info.compact_revision() == 0)
 }
@@ -290,6 +300,18 @@ fn is_absent_or_empty(dir: &SafePath) -> Result<bool, Rejection> {
         }
         Err(error) => Err(unreadable(dir, &error)),
     }
+}
+
+fn has_only(dir: &SafePath, allowed: &[&str]) -> Result<bool, Rejection> {
+    let names = dir.names().map_err(|error| unreadable(dir, &error))?;
+    Ok(names
+        .iter()
+        .all(|name| allowed.iter().any(|allowed| name == allowed)))
+}
+
+fn file_size(path: &SafePath) -> Result<u64, Rejection> {
+    let metadata = path.open().and_then(|file| file.metadata());
+    Ok(metadata.map_err(|error| unreadable(path, &error))?.len())
 }
 
 fn exists(path: &SafePath) -> Result<bool, Rejection> {

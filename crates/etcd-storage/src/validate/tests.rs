@@ -159,6 +159,22 @@ fn names_missing_parts() {
     }
 }
 
+#[test]
+fn files_that_a_first_start_has_only_begun_are_no_damage() {
+    for (name, size) in [
+        (".touch", 0),
+        ("snap/.touch", 0),
+        ("snap/db", 0),
+        ("snap/db", 16384),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("member").join(name);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, vec![0; size]).unwrap();
+        assert_eq!(full(dir.path(), NO_TIMEOUT), Verdict::Uninitialized, "{name}");
+    }
+}
+
 /// A first start that didn't finish has lost nothing, so the directory isn't invalid. With data but no log it
 /// is.
 #[test]
