@@ -1,7 +1,7 @@
 #!/bin/bash
 # Start and stop object stores for backups, and registries for images, on this machine.
 #
-#   stores.sh up s3|other-s3|seaweedfs|gcs|azurite|registry|other-registry...
+#   stores.sh up s3|other-s3|seaweedfs|ceph|gcs|azurite|registry|other-registry...
 #   stores.sh down [NAME...]    default: all of them
 #
 # A store listens where the pods of the dev cluster reach it, else on loopback. What to know of it is in
@@ -78,6 +78,79 @@ up_seaweedfs() {
   retry 120 s3_bucket backups
 }
 
+# --- Ceph: a monitor, an OSD in memory, and radosgw -------------------------------
+ceph_config() { # ceph_config FOLDER_OF_LIBRARIES
+  cat <<INI
+[global]
+fsid = $(</proc/sys/kernel/random/uuid)
+mon_host = v2:$ip:9021
+ms_bind_msgr1 = false
+auth_client_required = none
+auth_cluster_required = none
+auth_service_required = none
+# By default, radosgw encrypts this connection, which needs a key.
+ms_mon_client_mode = crc
+
+plugin_dir = $1/ceph
+erasure_code_dir = $1/ceph/erasure-code
+osd_class_dir = $1/rados-classes
+run_dir = $dir/data
+crash_dir = $dir/data
+mon_data = $dir/data/mon
+osd_data = $dir/data/osd
+rgw_data = $dir/data
+log_to_file = false
+mon_cluster_log_to_file = false
+mon_data_avail_crit = 0
+
+osd_objectstore = memstore
+memstore_device_bytes = 4G
+osd_pool_default_size = 1
+osd_pool_default_pg_num = 1
+# Each new pool waits for several proposals.
+paxos_propose_interval = 0.1
+
+rgw_frontends = beast endpoint=$ip:$port
+rgw_thread_pool_size = 16
+# Allows a customer's key over plain HTTP.
+rgw_crypt_require_ssl = false
+
+[osd]
+public_addr = $ip
+cluster_addr = $ip
+INI
+}
+
+# Only on loopback: the monitor and the OSD have no authentication.
+up_ceph() {
+  local S3_STORE=ceph root=$CACHE/debian/ceph libraries in_ceph
+  if alive store-ceph-mon && alive store-ceph-osd && alive store-ceph; then return; fi
+  "$HERE/build.sh" ceph || exit
+  down ceph # a killed OSD has lost its objects
+  DRUID_STORE_IP=127.0.0.1 prepare ceph 9020 ""
+  secret accessKeyID "$(random 10)"
+  secret secretAccessKey "$(random 20)"
+  secret region us-east-1
+  echo locked >"$dir/locked-bucket"
+  libraries=lib/$(uname -m)-linux-gnu
+  ceph_config "$root/usr/$libraries" >"$dir/ceph.conf"
+  in_ceph=(env "CEPH_CONF=$dir/ceph.conf" "PATH=$root/usr/bin:/usr/bin" "PYTHONPATH=$root/usr/lib/python3/dist-packages"
+    "LD_LIBRARY_PATH=$root/$libraries:$root/usr/$libraries:$root/usr/$libraries/ceph")
+
+  mkdir "$dir"/data/{mon,osd}
+  "${in_ceph[@]}" ceph-mon --id a --mkfs || die "cannot create Ceph's monitor"
+  start store-ceph-mon "${in_ceph[@]}" ceph-mon --id a -d
+  "${in_ceph[@]}" timeout 60 ceph osd create >/dev/null || die "Ceph's monitor doesn't answer (logs: $STATE/logs)"
+  "${in_ceph[@]}" ceph-osd --id 0 --mkfs --no-mon-config || die "cannot create Ceph's OSD"
+  start store-ceph-osd "${in_ceph[@]}" ceph-osd --id 0 -d --no-mon-config
+  "${in_ceph[@]}" timeout 120 radosgw-admin user create --uid druid --display-name Druid \
+    --access-key "$(<"$dir/secret/accessKeyID")" --secret-key "$(<"$dir/secret/secretAccessKey")" >/dev/null ||
+    die "cannot create a user of radosgw (logs: $STATE/logs)"
+  start store-ceph "${in_ceph[@]}" radosgw -d
+  retry 60 s3_bucket backups
+  retry 60 s3_bucket locked -H 'x-amz-bucket-object-lock-enabled: true'
+}
+
 # --- Google Cloud Storage ---------------------------------------------------------
 up_gcs() {
   "$HERE/build.sh" gcs
@@ -147,6 +220,7 @@ up_other-registry() { DRUID_STORE_IP=127.0.0.1 up_registry other-registry 5001; 
 
 down() { # down NAME: with all that it holds
   stop "store-$1"
+  if [[ $1 == ceph ]]; then stop store-ceph-osd && stop store-ceph-mon; fi
   rm -rf "$STATE/stores/$1"
 }
 
@@ -155,11 +229,11 @@ case $action in
   down)
     [[ -f $STATE/.druid-dev ]] || exit 0
     claim_state
-    (($#)) || set -- s3 other-s3 seaweedfs gcs azurite registry other-registry ;;
+    (($#)) || set -- s3 other-s3 seaweedfs ceph gcs azurite registry other-registry ;;
   *) die "usage: stores.sh up|down NAME..." ;;
 esac
 for store; do
-  [[ $store =~ ^(s3|other-s3|seaweedfs|gcs|azurite|registry|other-registry)$ ]] || die "no such store: $store"
+  [[ $store =~ ^(s3|other-s3|seaweedfs|ceph|gcs|azurite|registry|other-registry)$ ]] || die "no such store: $store"
   case $action in
     up) "up_$store" && say "$store: $(cat "$STATE/stores/$store/endpoint")" ;;
     down) down "$store" ;;

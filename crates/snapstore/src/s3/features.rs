@@ -7,7 +7,7 @@ use crate::error::{ErrorKind, Result};
 pub(super) struct Features {
     /// A SHA-256 checksum, which the store verifies and keeps. Otherwise `Content-MD5`.
     pub sha256: bool,
-    /// `If-None-Match`. Otherwise a request before the upload looks for the object.
+    /// `If-None-Match`. Otherwise only a request before the upload looks for the object.
     pub conditional: bool,
 }
 

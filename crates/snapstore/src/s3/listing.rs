@@ -105,7 +105,11 @@ impl Client {
     }
 
     /// The oldest version of each key, and the keys that have a delete marker.
-    async fn list_versions(&self, prefix: &str, action: &str) -> Result<(Vec<Object>, BTreeSet<String>)> {
+    pub(super) async fn list_versions(
+        &self,
+        prefix: &str,
+        action: &str,
+    ) -> Result<(Vec<Object>, BTreeSet<String>)> {
         let (mut objects, mut deleted): (Vec<Object>, _) = (Vec::new(), BTreeSet::new());
         let mut pages = Pages::with_versions(action, prefix);
         let mut marker: Option<Marker> = None;

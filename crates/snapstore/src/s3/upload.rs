@@ -15,7 +15,7 @@ use super::{
 use crate::{
     body::{CommitCheck, Content},
     bucket_client::{Checksum, ObjectHead, UploadClient, UploadContext},
-    error::{ErrorKind, Result, if_found},
+    error::{Error, ErrorKind, Result, if_found},
     store::Object,
     transport::{
         headers::{self, text},
@@ -40,8 +40,15 @@ const COMPLETION_WAITS: [Duration; 4] = [
 #[async_trait]
 impl UploadClient for Client {
     async fn head(&self, key: &str, action: &str) -> Result<Option<ObjectHead>> {
-        let headers = self.head_version(key, None, action).await?;
-        Ok(headers.map(|headers| describe(key, &headers)))
+        let Some(headers) = self.head_version(key, None, action).await? else {
+            return Ok(None);
+        };
+        let current = describe(key, &headers);
+        match self.head_of_older_version(&current.object, action).await {
+            // Listings use the current objects then, too.
+            Err(error) if is_withheld(&error) => Ok(Some(current)),
+            older => Ok(older?.or(Some(current))),
+        }
     }
 
     async fn put(&self, upload: &UploadContext, content: Bytes) -> Result<()> {
@@ -95,11 +102,36 @@ impl Client {
         Ok(headers)
     }
 
-    /// Keeps a request from replacing an object: by the headers that it returns, or by failing if the object exists.
+    /// The oldest version of an object, unless that is the current one. A server that ignores `If-None-Match` keeps
+    /// both of two simultaneous uploads. Only the first has succeeded, because listings return that one.
+    async fn head_of_older_version(&self, current: &Object, action: &str) -> Result<Option<ObjectHead>> {
+        let Object { key, version, .. } = current;
+        if matches!(version.as_deref(), None | Some("null")) {
+            return Ok(None);
+        }
+        let (oldest, deleted) = self.list_versions(key, action).await?;
+        // The name of a deleted object is free again, as it is for `If-None-Match`.
+        if deleted.contains(key) {
+            return Ok(None);
+        }
+        let is_older = |object: &&Object| object.key == *key && object.version != *version;
+        let Some(older) = oldest.iter().find(is_older) else {
+            return Ok(None);
+        };
+        let headers = self.head_version(key, older.version.as_deref(), action).await?;
+        Ok(headers.map(|headers| describe(key, &headers)))
+    }
+
+    /// Keeps a request from replacing an object: by failing if the object exists, and by the headers that it returns.
+    /// These alone aren't enough, because some servers accept `If-None-Match` and ignore it.
     async fn unless_exists(&self, upload: &UploadContext, features: Features) -> Result<HeaderMap> {
-        let looks_first = !features.conditional || self.may_ignore_conditions;
-        if looks_first && self.head(&upload.key, &upload.action).await?.is_some() {
-            return Err(upload.error(ErrorKind::AlreadyExists, ""));
+        let has_condition = features.conditional && !self.may_ignore_conditions;
+        match self.head_version(&upload.key, None, &upload.action).await {
+            Ok(None) => {}
+            Ok(Some(_)) => return Err(upload.error(ErrorKind::AlreadyExists, "")),
+            // AWS admits that an object is missing only to those who may list the bucket.
+            Err(error) if has_condition && is_withheld(&error) => {}
+            Err(error) => return Err(error),
         }
         let condition = (header::IF_NONE_MATCH, HeaderValue::from_static("*"));
         Ok(features.conditional.then_some(condition).into_iter().collect())
@@ -228,6 +260,11 @@ impl Client {
         };
         if_found(self.send(request, &action).await).map(drop)
     }
+}
+
+/// Whether the store won't answer such a request, however often it is sent.
+fn is_withheld(error: &Error) -> bool {
+    error.kind() == ErrorKind::AccessDenied || error.is_refusal()
 }
 
 fn describe(key: &str, headers: &HeaderMap) -> ObjectHead {

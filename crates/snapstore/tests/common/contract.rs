@@ -250,6 +250,15 @@ pub(crate) async fn uploads_create_no_container(config: &StoreConfig) {
 /// Of two parallel uploads of the same name one succeeds and the other fails. Swift checks for an existing object only when
 /// an upload begins, so there both may succeed. What stays is then all of one of them.
 pub(crate) async fn one_of_two_uploads_wins(config: &StoreConfig) {
+    race_uploads(config, |_| config.provider == Provider::Swift).await;
+}
+
+/// The same for a store that ignores the condition of an upload in parts.
+pub(crate) async fn one_of_two_small_uploads_wins_and_large_ones_are_not_mixed(config: &StoreConfig) {
+    race_uploads(config, |size| size > 8 << 20).await;
+}
+
+async fn race_uploads(config: &StoreConfig, both_may_succeed: impl Fn(usize) -> bool) {
     let store = &config.open_without_manifests().unwrap();
     for (revision, size) in [(1, 1000), (2, (9 << 20) + 1)] {
         let name = full(revision, 0);
@@ -261,7 +270,7 @@ pub(crate) async fn one_of_two_uploads_wins(config: &StoreConfig) {
         let (expected, error) = match (first, second) {
             (Ok(_), Err(error)) => (content(size), error),
             (Err(error), Ok(_)) => (other, error),
-            (Ok(_), Ok(_)) if config.provider == Provider::Swift => {
+            (Ok(_), Ok(_)) if both_may_succeed(size) => {
                 assert!(stored == content(size) || stored == other, "content is mixed");
                 continue;
             }

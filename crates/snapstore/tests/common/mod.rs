@@ -20,13 +20,17 @@ macro_rules! contract {
     };
     // The tests that upload only to a container that exists.
     (@existing_container $attributes:tt $open:expr) => {
+        contract!(@existing_container $attributes $open; one_of_two_uploads_wins);
+    };
+    // `$race` is the test of what the store promises for simultaneous uploads.
+    (@existing_container $attributes:tt $open:expr; $race:ident) => {
         contract!(@tests $attributes $open; store =>
             lists_and_reads_what_was_put, keeps_large_content, never_overwrites, deletes, reads_ranges,
             failed_uploads_leave_nothing);
         contract!(@tests $attributes $open; config =>
             lists_its_own_prefix_only, ignores_slashes_around_the_prefix,
             lists_a_plain_file_as_its_only_snapshot,
-            reports_a_missing_container, one_of_two_uploads_wins);
+            reports_a_missing_container, $race);
     };
     (@tests $attributes:tt $open:expr; $what:ident => $($name:ident),*) => {
         $(contract!(@test $attributes $open; $what $name);)*

@@ -7,20 +7,11 @@ use snapstore::{Body, ErrorKind, Provider};
 
 use crate::{
     common::contract::{content, full, read},
-    responses::{object, s3},
-    stub::{RecordedRequest, Stub, empty_bucket, error, ok, response},
+    responses::{accepting_uploads, creates_object, object, s3},
+    stub::{Stub, empty_bucket, error, ok, response},
 };
 
 const NOT_IMPLEMENTED: &str = "A header you provided implies functionality that is not implemented.";
-
-fn creates_object(request: &RecordedRequest) -> bool {
-    request.method
-        == if request.has_query("uploadId") {
-            "POST"
-        } else {
-            "PUT"
-        }
-}
 
 /// A bucket for one object that refuses the headers with these prefixes.
 async fn refusing(headers: &'static [&str], status: u16, code: &'static str) -> Stub {
@@ -34,9 +25,6 @@ async fn refusing(headers: &'static [&str], status: u16, code: &'static str) -> 
             .any(|name| headers.iter().any(|refused| name.as_str().starts_with(refused)))
         {
             return error(status, code, NOT_IMPLEMENTED);
-        }
-        if request.method == "HEAD" && !exists {
-            return response(404, &[], "");
         }
         if exists && creates_object(request) {
             assert!(request.header("if-none-match").is_some(), "overwritten");
@@ -77,6 +65,37 @@ async fn uploads_do_without_refused_headers_and_never_overwrite() {
             );
         }
     }
+}
+
+#[tokio::test]
+async fn uploads_never_overwrite_where_the_condition_is_ignored() {
+    for size in [1000, 9 << 20] {
+        let stub = accepting_uploads().await;
+        let store = stub.config(Provider::S3).open_without_manifests().unwrap();
+        let put = || store.objects().put("v2/x", Body::from_bytes(content(size)));
+        put().await.unwrap();
+        assert_eq!(put().await.unwrap_err().kind(), ErrorKind::AlreadyExists);
+        assert_eq!(stub.requests().into_iter().filter(creates_object).count(), 1);
+    }
+}
+
+#[tokio::test]
+async fn uploads_need_no_right_to_see_missing_objects_or_versions() {
+    let all = Mutex::new(Vec::new());
+    let stub = Stub::start(move |request, _| {
+        let mut all = all.lock().unwrap();
+        all.push(request.clone());
+        let mut answer = s3(request, &all);
+        if answer.status() == 404 || request.has_query("versions") {
+            return response(403, &[], "");
+        }
+        answer.headers_mut().insert("x-amz-version-id", 7.into());
+        answer
+    })
+    .await;
+    let store = stub.config(Provider::S3).open_without_manifests().unwrap();
+    let stored = store.objects().put("v2/x", Body::from_bytes(content(10))).await;
+    assert_eq!(stored.unwrap().version.as_deref(), Some("7"));
 }
 
 fn page(prefix: &str, revision: i64, is_truncated: bool) -> String {

@@ -1,5 +1,7 @@
 //! Checksums of requests, and errors for faulty responses.
 
+use std::sync::Mutex;
+
 use axum::{body::Body as Answer, response::Response};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
@@ -15,6 +17,15 @@ use crate::{
 
 const LARGE: usize = (9 << 20) + 5;
 
+pub(crate) fn creates_object(request: &RecordedRequest) -> bool {
+    request.method
+        == if request.has_query("uploadId") {
+            "POST"
+        } else {
+            "PUT"
+        }
+}
+
 /// Responses of S3 to an upload.
 pub(crate) fn s3(request: &RecordedRequest, all: &[RecordedRequest]) -> Response {
     match request.method.as_str() {
@@ -22,6 +33,7 @@ pub(crate) fn s3(request: &RecordedRequest, all: &[RecordedRequest]) -> Response
             ok("<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>")
         }
         "POST" => ok("<CompleteMultipartUploadResult/>"),
+        "HEAD" if !all.iter().any(creates_object) => response(404, &[], ""),
         "HEAD" => {
             let token = all
                 .iter()
@@ -50,6 +62,17 @@ pub(crate) fn s3(request: &RecordedRequest, all: &[RecordedRequest]) -> Response
     }
 }
 
+/// A bucket for one object that ignores the conditions of uploads.
+pub(crate) async fn accepting_uploads() -> Stub {
+    let all = Mutex::new(Vec::new());
+    Stub::start(move |request, _| {
+        let mut all = all.lock().unwrap();
+        all.push(request.clone());
+        s3(request, &all)
+    })
+    .await
+}
+
 #[tokio::test]
 async fn uploads_have_a_checksum() {
     for (fields, with_sha256) in [
@@ -57,14 +80,7 @@ async fn uploads_have_a_checksum() {
         (&[("requestChecksumCalculation", "when_required")], false),
     ] {
         for size in [1000, LARGE] {
-            let log = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
-            let all = std::sync::Arc::clone(&log);
-            let stub = Stub::start(move |request, _| {
-                let mut all = all.lock().unwrap();
-                all.push(request.clone());
-                s3(request, &all)
-            })
-            .await;
+            let stub = accepting_uploads().await;
             let store = stub
                 .config_with(Provider::S3, fields)
                 .open_without_manifests()

@@ -1,21 +1,18 @@
 //! Secrets as people and their tools write them.
 
-use std::{fs, slice};
+use std::fs;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use snapstore::{Body, Environment, Provider, Result};
 
 use crate::{
-    responses::s3,
-    stub::{RecordedRequest, Stub},
+    responses::{accepting_uploads, creates_object},
+    stub::RecordedRequest,
 };
 
 /// The request that uploads an object, with a clean Secret in which `changes` replace the keys of the same names.
 async fn upload(changes: &[(&str, &[u8])]) -> Result<RecordedRequest> {
-    let first = std::sync::OnceLock::new();
-    let stub =
-        Stub::start(move |request, _| s3(request, slice::from_ref(first.get_or_init(|| request.clone()))))
-            .await;
+    let stub = accepting_uploads().await;
     let folder = tempfile::tempdir().unwrap();
     let mut files: Vec<(&str, &[u8])> = vec![
         ("region", b"r1"),
@@ -38,7 +35,7 @@ async fn upload(changes: &[(&str, &[u8])]) -> Result<RecordedRequest> {
         .objects()
         .put("v2/x", Body::from_bytes("x"))
         .await?;
-    Ok(stub.requests().remove(0))
+    Ok(stub.requests().into_iter().find(creates_object).unwrap())
 }
 
 const JSON: &[u8] = br#"{"Region": " r1", "access_key_id": "id", "secretAccessKey": "secret",

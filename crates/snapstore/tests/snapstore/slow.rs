@@ -124,13 +124,8 @@ async fn slow_server(piece: usize, pause: Duration) -> (Stub, Server) {
                 sleep(pause).await;
             }
         }
-        let length = UPLOADED.to_string();
         match parts.method.as_str() {
-            "HEAD" => response(
-                200,
-                &[("content-length", &length), ("x-amz-meta-upload-token", "?")],
-                "",
-            ),
+            "HEAD" => response(404, &[], ""),
             _ => Response::new(Answer::empty()),
         }
     };
@@ -139,8 +134,8 @@ async fn slow_server(piece: usize, pause: Duration) -> (Stub, Server) {
 
 const UPLOADED: usize = (8 << 20) - 1;
 
-/// Returns the kind of error and the duration. An upload that is complete fails too, because of a wrong
-/// token.
+/// Returns the kind of error and the duration. An upload that is complete fails too, because the server
+/// doesn't keep it.
 async fn upload(piece: usize, pause: Duration, rate: MinimumRate) -> (ErrorKind, Duration) {
     let (stub, server) = slow_server(piece, pause).await;
     let mut config = with_rate(stub.config(Provider::S3), rate);

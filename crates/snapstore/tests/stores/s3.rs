@@ -15,6 +15,25 @@ macro_rules! contract_with_versions {
     )*};
 }
 
+/// Runs tests of this file on a server: those that are named, or all that need no customer's key.
+macro_rules! tests_on {
+    ($server:ident) => {
+        tests_on!($server:
+            recognizes_locked_objects, uploads_with_either_checksum_are_retained, recognizes_excluded_snapshots,
+            classifies_objects_of_other_tools, aborts_stale_uploads, reads_the_oldest_version,
+            distinguishes_wrong_keys_missing_buckets_and_unreachable_servers, follows_rotated_keys,
+            missing_object_is_not_found);
+    };
+    ($server:ident: $($name:ident),*) => {$(
+        #[tokio::test]
+        #[ignore = "needs an object store"]
+        async fn $name() {
+            crate::s3::$name(crate::test_server::TestServer::$server()).await;
+        }
+    )*};
+}
+
+mod ceph;
 mod failures;
 mod seaweedfs;
 
@@ -40,6 +59,10 @@ use crate::{
 
 contract!("needs an object store"; ((), TestServer::s3().config()));
 contract_with_versions!(s3);
+
+mod versity {
+    tests_on!(s3);
+}
 
 #[derive(Clone, Copy)]
 enum BucketKind {
@@ -137,12 +160,6 @@ async fn bucket_with_retention(server: &TestServer) -> String {
     bucket
 }
 
-#[tokio::test]
-#[ignore = "needs an object store"]
-async fn locked_objects_are_recognized() {
-    recognizes_locked_objects(TestServer::s3()).await;
-}
-
 async fn recognizes_locked_objects(server: TestServer) {
     let config = StoreConfig {
         container: bucket_with_retention(&server).await,
@@ -169,10 +186,7 @@ async fn recognizes_locked_objects(server: TestServer) {
 }
 
 /// Buckets with a default retention require a checksum: SHA-256 or MD5.
-#[tokio::test]
-#[ignore = "needs an object store"]
-async fn uploads_with_either_checksum_are_retained() {
-    let server = TestServer::s3();
+async fn uploads_with_either_checksum_are_retained(server: TestServer) {
     let bucket = bucket_with_retention(&server).await;
     for (revision, setting) in [(1, "when_supported"), (2, "when_required")] {
         let (folder, config) = server.config_with_own_secret();
@@ -191,10 +205,7 @@ async fn uploads_with_either_checksum_are_retained() {
 }
 
 /// A locked snapshot is excluded by a delete marker together with a tag on its version.
-#[tokio::test]
-#[ignore = "needs an object store"]
-async fn recognizes_excluded_snapshots() {
-    let server = TestServer::s3();
+async fn recognizes_excluded_snapshots(server: TestServer) {
     let config = server.config_in("locked-bucket");
     let store = config.open_without_manifests().unwrap();
     let stored = [
@@ -230,10 +241,7 @@ async fn recognizes_excluded_snapshots() {
 }
 
 /// Objects outside `v1/` and `v2/` are ignored.
-#[tokio::test]
-#[ignore = "needs an object store"]
-async fn classifies_objects_of_other_tools() {
-    let server = TestServer::s3();
+async fn classifies_objects_of_other_tools(server: TestServer) {
     let (config, raw) = (server.config(), raw(&server, "bucket"));
     let names = [
         "v2/Full-00000000-00000007-1700000000.gz",
@@ -266,10 +274,7 @@ async fn classifies_objects_of_other_tools() {
     assert_eq!(listing.unknown.len(), 2);
 }
 
-#[tokio::test]
-#[ignore = "needs an object store"]
-async fn aborts_stale_uploads() {
-    let server = TestServer::s3();
+async fn aborts_stale_uploads(server: TestServer) {
     let (config, raw) = (server.config(), raw(&server, "bucket"));
     let key = path(&config, "v2/Full-00000000-00000007-1700000000.gz");
     for _ in 0..3 {
@@ -289,10 +294,7 @@ async fn aborts_stale_uploads() {
 }
 
 /// In a bucket with object lock the first version of a key is the snapshot.
-#[tokio::test]
-#[ignore = "needs an object store"]
-async fn reads_the_oldest_version() {
-    let server = TestServer::s3();
+async fn reads_the_oldest_version(server: TestServer) {
     let (config, raw) = (server.config_in("locked-bucket"), raw(&server, "locked-bucket"));
     let store = config.open_without_manifests().unwrap();
     assert!(store.objects().immutability().await.unwrap().versioned);
@@ -310,10 +312,7 @@ async fn reads_the_oldest_version() {
     assert_eq!(read(&store, &stored.object).await, content(1000));
 }
 
-#[tokio::test]
-#[ignore = "needs an object store"]
-async fn distinguishes_wrong_keys_missing_buckets_and_unreachable_servers() {
-    let server = TestServer::s3();
+async fn distinguishes_wrong_keys_missing_buckets_and_unreachable_servers(server: TestServer) {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, value: &str| fs::write(folder.path().join(name), value).unwrap();
     write("accessKeyID", &server.file("secret/accessKeyID"));
@@ -352,10 +351,8 @@ async fn distinguishes_wrong_keys_missing_buckets_and_unreachable_servers() {
     rejects_plain_http(config);
 }
 
-#[tokio::test]
-#[ignore = "needs an object store"]
-async fn follows_rotated_keys() {
-    let (folder, config) = TestServer::s3().config_with_own_secret();
+async fn follows_rotated_keys(server: TestServer) {
+    let (folder, config) = server.config_with_own_secret();
     follows_rotated_secrets(&config, &folder.path().join("secretAccessKey"), "not yet valid").await;
     // The open store keeps the previous credentials if the files are unusable.
     let store = config.open_without_manifests().unwrap();
@@ -363,10 +360,8 @@ async fn follows_rotated_keys() {
     assert_eq!(store.list().await.unwrap().snapshots.len(), 2);
 }
 
-#[tokio::test]
-#[ignore = "needs an object store"]
-async fn missing_object_is_not_found() {
-    let store = TestServer::s3().config().open_without_manifests().unwrap();
+async fn missing_object_is_not_found(server: TestServer) {
+    let store = server.config().open_without_manifests().unwrap();
     let object = Object {
         key: "nowhere".to_owned(),
         size: 1,
@@ -377,4 +372,26 @@ async fn missing_object_is_not_found() {
     };
     let error = store.get(&object, None).await.map(drop).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NotFound, "{error}");
+}
+
+async fn a_binary_key_encrypts_new_snapshots_and_older_ones_still_open(server: TestServer) {
+    let (folder, config) = server.config_with_own_secret();
+    let store = config.open_without_manifests().unwrap();
+    let plain = put(&store, &full(1, 0), content(100)).await;
+    let key = folder.path().join("sseCustomerKey");
+    fs::write(&key, [0xff; 32]).unwrap();
+    let small = put(&store, &full(2, 0), content(100)).await;
+    let large = put(&store, &full(3, 0), content(9 << 20)).await;
+    for (stored, size) in [(&plain, 100), (&small, 100), (&large, 9 << 20)] {
+        assert!(
+            read(&store, &stored.object).await == content(size),
+            "{}",
+            stored.name
+        );
+    }
+    fs::remove_file(key).unwrap();
+    for stored in [small, large] {
+        let error = store.get(&stored.object, None).await.err().unwrap().to_string();
+        assert!(error.to_lowercase().contains("encryption"), "{error}");
+    }
 }

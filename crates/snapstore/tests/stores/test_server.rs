@@ -1,5 +1,5 @@
 //! Real servers, and the configuration of stores on them, each with a prefix of its own.
-//! `e2e/cluster/stores.sh up s3 seaweedfs gcs azurite` and `tests/stores/swift-server.sh up` start them.
+//! `e2e/cluster/stores.sh up s3 seaweedfs ceph gcs azurite` and `tests/stores/swift-server.sh up` start them.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
@@ -22,6 +22,10 @@ impl TestServer {
 
     pub(crate) fn seaweedfs() -> Self {
         Self::new("seaweedfs", Provider::S3, "AWS_APPLICATION_CREDENTIALS", "secret")
+    }
+
+    pub(crate) fn ceph() -> Self {
+        Self::new("ceph", Provider::S3, "AWS_APPLICATION_CREDENTIALS", "secret")
     }
 
     /// The key in the secret is invalid: with plain http no token is sent.
