@@ -13,6 +13,7 @@ pub mod chain;
 pub mod client_service;
 pub mod clients;
 pub mod defragmentation;
+pub mod disk;
 pub mod etcd_server;
 pub mod eventually;
 pub mod fake_api;

@@ -38,6 +38,8 @@ pub struct Member {
     wrong_client_url: Option<String>,
     /// A folder that comes first in the launcher's `PATH`.
     pub path_prefix: Option<PathBuf>,
+    /// A program with its arguments, through which the steward and the launcher are started.
+    pub wrapper: Vec<PathBuf>,
     /// The launcher's `--hang-timeout`, unless it is the default.
     pub hang_timeout: Option<Duration>,
     /// Whether the steward's API requires client certificates.
@@ -74,6 +76,7 @@ impl Member {
             api_proxy: None,
             wrong_client_url: None,
             path_prefix: None,
+            wrapper: Vec::new(),
             hang_timeout: None,
             api_tls: false,
             client_tls: false,

@@ -111,7 +111,7 @@ impl Rig {
         self.start_all()
     }
 
-    /// Kills all processes, as a power failure does.
+    /// Kills all processes. What they have written stays, synced or not.
     pub fn kill_all(&mut self) {
         self.members.iter_mut().for_each(Member::kill);
     }

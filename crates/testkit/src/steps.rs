@@ -6,7 +6,7 @@ use anyhow::ensure;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::rig::Rig;
+use crate::{member::Member, rig::Rig};
 
 /// Waits until all members have recorded the cluster ID.
 pub async fn wait_until_recorded(rig: &Rig) -> anyhow::Result<()> {
@@ -26,6 +26,21 @@ pub fn install_fake_etcd(folder: &Path, script: &str) -> anyhow::Result<()> {
     let file = folder.join("etcd");
     fs::write(&file, format!("#!/bin/sh\n{script}\n"))?;
     Ok(fs::set_permissions(&file, fs::Permissions::from_mode(0o755))?)
+}
+
+/// Alters the first entry in etcd's log that has `text`.
+pub fn damage_log(member: &Member, text: &str) -> anyhow::Result<()> {
+    let mut files = fs::read_dir(member.data_dir().join("member/wal"))?;
+    files.try_for_each(|file| {
+        let path = file?.path();
+        let mut bytes = fs::read(&path)?;
+        let found = memchr::memmem::find(&bytes, text.as_bytes());
+        if let Some(at) = found {
+            bytes[at] ^= 1;
+            fs::write(&path, bytes)?;
+        }
+        anyhow::Ok(())
+    })
 }
 
 /// Kills the third member and removes it from the cluster. Returns the ID that it had.

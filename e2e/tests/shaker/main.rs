@@ -11,7 +11,6 @@
 )]
 
 mod checkers;
-mod disk;
 mod history;
 mod kubernetes;
 mod load;
@@ -35,7 +34,7 @@ use self::{load::Load, run::Run, schedule::FaultSchedule};
 
 /// Makes `SHAKE_RUNS` runs with the seeds from `SHAKE_SEED` on, `SHAKE_PARALLEL` at a time.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs kube-apiserver and the checker of linearizability"]
+#[ignore = "needs root, kube-apiserver and the checker of linearizability"]
 async fn shaker() -> anyhow::Result<()> {
     let (runs, seed) = (setting("SHAKE_RUNS", 8_u64)?, setting("SHAKE_SEED", 1)?);
     let at_once = setting("SHAKE_PARALLEL", 3)?;

@@ -14,6 +14,7 @@ use anyhow::{Context as _, bail, ensure};
 use e2e::api_server::ApiServer;
 use serde_json::json;
 use testkit::{
+    disk::{Disk, Journal},
     member::{Member, Paused},
     proxy::{LinkMode, Proxy},
     rig::{Rig, Setup},
@@ -21,7 +22,6 @@ use testkit::{
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    disk::Disk,
     history::{History, Loss},
     kubernetes::KubernetesObjects,
     load::Load,
@@ -37,8 +37,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The state of a run.
 pub(crate) struct Run {
-    /// Volumes that can be full, by member. They are unmounted before the rig's folder is removed.
+    /// Volumes that can be full or lose power, by member. They are unmounted before the rig's folder is removed.
     disks: BTreeMap<usize, Disk>,
+    schedule: FaultSchedule,
     pub(crate) rig: Rig,
     pub(crate) history: Arc<History>,
     /// Losses of all volumes.
@@ -83,20 +84,24 @@ impl Run {
             other_snapshots: Vec::new(),
             objects,
             disks: BTreeMap::new(),
+            schedule: schedule.clone(),
             generation: 1,
         };
-        for member in schedule.members_with_full_disk() {
-            match Disk::mount(&run.rig.members[member].volume())? {
-                Some(disk) => drop(run.disks.insert(member, disk)),
-                None => println!(
-                    "seed {}: no full disk, since this process may not mount",
-                    schedule.seed
-                ),
-            }
-        }
+        run.mount_disks(0)?;
         run.rig.start_all()?;
         run.rig.wait_until_ready().await?;
         Ok(run)
+    }
+
+    /// Mounts the disks that the members from an ordinal on need.
+    fn mount_disks(&mut self, from: usize) -> anyhow::Result<()> {
+        for (ordinal, member) in self.rig.members.iter().enumerate().skip(from) {
+            if let Some(file_system) = self.schedule.file_system_of(ordinal) {
+                self.disks
+                    .insert(ordinal, Disk::mount(file_system, &member.volume())?);
+            }
+        }
+        Ok(())
     }
 
     /// Kills all processes, keeps all files, and returns their folder.
@@ -125,6 +130,10 @@ impl Run {
             self.inject(&step.fault, load)
                 .await
                 .with_context(|| format!("step {number}, {:?}", step.fault))?;
+            if data_lost {
+                // Otherwise a power loss could undo a part of what the shaker itself has done to the volumes.
+                self.disks.values().try_for_each(Disk::sync)?;
+            }
         }
         Ok(())
     }
@@ -198,6 +207,7 @@ impl Run {
             Fault::KillSteward(member) => self.rig.members[*member].kill_steward(),
             Fault::KillLauncher(member) => self.rig.members[*member].kill_launcher(),
             Fault::KillAll => self.rig.kill_all(),
+            Fault::PowerLoss(member, journal) => self.lose_power(*member, *journal)?,
             Fault::PauseEtcd(member, time) => self.pause(*member, Member::pause_etcd, *time).await?,
             Fault::PauseSteward(member, time) => self.pause(*member, Member::pause_steward, *time).await?,
             Fault::PauseLauncher(member, time) => self.pause(*member, Member::pause_launcher, *time).await?,
@@ -254,6 +264,17 @@ impl Run {
     ) -> anyhow::Result<()> {
         let _paused = process(&self.rig.members[member]);
         self.keep_running(time).await
+    }
+
+    fn lose_power(&mut self, member: Option<usize>, journal: Journal) -> anyhow::Result<()> {
+        let ordinals = member.map_or(0..self.rig.members.len(), |member| member..member + 1);
+        self.rig.members[ordinals.clone()]
+            .iter_mut()
+            .for_each(Member::kill);
+        for (_, disk) in self.disks.range(ordinals.clone()) {
+            disk.shut_down(journal)?;
+        }
+        self.disks.range(ordinals).try_for_each(|(_, disk)| disk.reboot())
     }
 
     fn wipe(&mut self, member: usize) -> anyhow::Result<()> {
@@ -320,12 +341,9 @@ impl Run {
     }
 
     async fn fill_disk(&mut self, member: usize, time: Duration) -> anyhow::Result<()> {
-        if !self.disks.contains_key(&member) {
-            return Ok(());
-        }
         self.disks[&member].fill()?;
         self.keep_running(time).await?;
-        self.disks[&member].restore_size()
+        self.disks[&member].free()
     }
 
     async fn move_leader(&self) {
@@ -349,6 +367,7 @@ impl Run {
     async fn scale_out(&mut self, load: &Load) -> anyhow::Result<()> {
         let (before, after) = (self.rig.members.len(), self.rig.members.len() + 2);
         self.rig.resize(after)?;
+        self.mount_disks(before)?;
         for member in &mut self.rig.members[before..] {
             let link = Proxy::start(0, member.peer_port()).await?;
             member.set_peer_proxy(link.port);

@@ -1,9 +1,13 @@
 //! The cluster and the faults of a run, which depend only on its seed.
 
-use std::{collections::BTreeSet, fmt, time::Duration};
+use std::{fmt, time::Duration};
 
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
-use testkit::{proxy::LinkMode, s3_stub::S3Fault};
+use testkit::{
+    disk::{FileSystem, Journal},
+    proxy::LinkMode,
+    s3_stub::S3Fault,
+};
 
 #[derive(Debug, Clone)]
 pub(crate) struct FaultSchedule {
@@ -36,8 +40,9 @@ pub(crate) enum Fault {
     PauseEtcd(usize, Duration),
     PauseSteward(usize, Duration),
     PauseLauncher(usize, Duration),
-    /// All processes are killed, as by a power failure.
     KillAll,
+    /// The processes die, and the volume loses what wasn't synced. Without a member, that happens to all at once.
+    PowerLoss(Option<usize>, Journal),
     /// The volume is lost.
     Wipe(usize),
     /// Two of five volumes are lost.
@@ -152,16 +157,33 @@ impl FaultSchedule {
             let pause = Duration::from_millis(random.random_range(200..4000));
             schedule.steps.push(Step { pause, fault });
         }
+        if random.random_bool(0.5) {
+            let member = random.random_bool(0.5).then(|| random.random_range(0..size));
+            let journal = if random.random() {
+                Journal::Lost
+            } else {
+                Journal::Committed
+            };
+            schedule.steps.push(Step {
+                pause: Duration::from_millis(random.random_range(0..4000)),
+                fault: Fault::PowerLoss(member, journal),
+            });
+        }
         schedule
     }
 
-    /// Ordinals of the members whose volumes will be full.
-    pub(crate) fn members_with_full_disk(&self) -> BTreeSet<usize> {
-        let full = |step: &Step| match step.fault {
-            Fault::FullDisk(member, _) => Some(member),
-            _ => None,
-        };
-        self.steps.iter().filter_map(full).collect()
+    /// The file system of a member whose volume will be full or lose power. The others have plain folders.
+    pub(crate) fn file_system_of(&self, ordinal: usize) -> Option<FileSystem> {
+        let needs_disk = self.steps.iter().any(|step| match step.fault {
+            Fault::FullDisk(member, _) => member == ordinal,
+            Fault::PowerLoss(member, _) => member.is_none_or(|member| member == ordinal),
+            _ => false,
+        });
+        needs_disk.then_some(if self.seed.is_multiple_of(2) {
+            FileSystem::Ext4
+        } else {
+            FileSystem::Xfs
+        })
     }
 
     /// Whether etcd may find the volume of a member in a state that it panics on.

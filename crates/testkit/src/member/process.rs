@@ -126,7 +126,9 @@ impl Member {
             .create(true)
             .append(true)
             .open(self.folder.join(log))?;
-        let mut command = Command::new(built_binary(program)?);
+        let words = [&self.wrapper[..], &[built_binary(program)?]].concat();
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         Ok(command)
     }

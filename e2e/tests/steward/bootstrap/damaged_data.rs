@@ -7,23 +7,8 @@ use serde_json::Value;
 use testkit::{
     member::Member,
     rig::{Rig, Setup},
-    steps::wait_until_recorded,
+    steps::{damage_log, wait_until_recorded},
 };
-
-/// Alters the first entry in etcd's log that has `text`.
-fn damage_log(member: &Member, text: &str) -> anyhow::Result<()> {
-    let mut files = fs::read_dir(member.data_dir().join("member/wal"))?;
-    files.try_for_each(|file| {
-        let path = file?.path();
-        let mut bytes = fs::read(&path)?;
-        let found = memchr::memmem::find(&bytes, text.as_bytes());
-        if let Some(at) = found {
-            bytes[at] ^= 1;
-            fs::write(&path, bytes)?;
-        }
-        anyhow::Ok(())
-    })
-}
 
 /// Writes keys that no backup has, and damages the log of the last member while it doesn't run.
 async fn lose_log(rig: &mut Rig) -> anyhow::Result<i64> {
