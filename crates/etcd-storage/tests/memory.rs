@@ -10,12 +10,13 @@ use std::{
     path::Path,
 };
 
-use common::{Stored, restore_to};
+use common::Stored;
 use etcd_storage::{
     compact,
     compression::{Compression, Encoder},
     delta::{self, Event},
     object::Chain,
+    restore::restore,
 };
 
 /// Most memory of a restore or a compaction, in KiB.
@@ -77,7 +78,8 @@ fn large_values_transactions_and_deltas_fit_into_memory() {
         base: full.object(),
         deltas,
     };
-    let restored = restore_to(&chain, &dir.path().join("default.etcd")).unwrap();
+    let options = common::options(&dir.path().join("default.etcd"));
+    let restored = restore(&chain, &options, &mut |_| ControlFlow::Continue(())).unwrap();
     assert_eq!(restored.revision, 201_003);
     assert!(peak() < MAX_MEMORY, "restore took {} KiB", peak());
     let options = compact::Options {

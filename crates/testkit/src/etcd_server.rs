@@ -18,9 +18,9 @@ use nix::{
 };
 use serde_json::{Value, json};
 
-use crate::{machine::tool, ports};
+use crate::{judges, machine::tool, ports};
 
-/// The folder with `etcd`, `etcdctl` and `etcdutl` of a version.
+/// The folder with `etcd`, `etcdctl`, `etcdutl` and `bbolt` of a version.
 pub fn binaries(minor: MinorVersion) -> PathBuf {
     let dir = tool(&format!("etcd-{minor}")).unwrap();
     assert!(
@@ -63,11 +63,13 @@ pub fn cluster(addresses: &[MemberAddress]) -> NewCluster {
     .unwrap()
 }
 
+/// A member that runs with `ETCD_VERIFY=all`. Only [`Etcd::stop`] completes the verification: a drop kills it.
 pub struct Etcd {
     child: Child,
     binaries: PathBuf,
     address: MemberAddress,
     log: PathBuf,
+    verifies: bool,
     connection: Option<BufReader<TcpStream>>,
     /// `name:password` of etcdctl's user.
     pub user: Option<&'static str>,
@@ -97,6 +99,17 @@ impl Etcd {
 
     /// Starts a member with more options, and does not wait for it.
     pub fn spawn_with(
+        options: &[&str],
+        minor: MinorVersion,
+        data_dir: &Path,
+        address: &MemberAddress,
+        all: &[MemberAddress],
+    ) -> Self {
+        Self::spawn_process(true, options, minor, data_dir, address, all)
+    }
+
+    fn spawn_process(
+        verifies: bool,
         options: &[&str],
         minor: MinorVersion,
         data_dir: &Path,
@@ -137,6 +150,7 @@ impl Etcd {
                 "--quota-backend-bytes",
                 "17179869184",
             ])
+            .envs(verifies.then_some(("ETCD_VERIFY", "all")))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(&log).unwrap())
@@ -147,6 +161,7 @@ impl Etcd {
             binaries,
             address: address.clone(),
             log,
+            verifies,
             connection: None,
             user: None,
         }
@@ -155,6 +170,14 @@ impl Etcd {
     /// Starts the only member of a cluster and waits until it serves.
     pub fn start(minor: MinorVersion, data_dir: &Path, address: &MemberAddress) -> Self {
         let mut etcd = Self::spawn(minor, data_dir, address, std::slice::from_ref(address));
+        etcd.wait();
+        etcd
+    }
+
+    /// Like [`Etcd::start`], for measurements: the verification slows etcd down.
+    pub fn start_unverified(minor: MinorVersion, data_dir: &Path, address: &MemberAddress) -> Self {
+        let all = std::slice::from_ref(address);
+        let mut etcd = Self::spawn_process(false, &[], minor, data_dir, address, all);
         etcd.wait();
         etcd
     }
@@ -202,7 +225,7 @@ impl Etcd {
         lines[lines.len().saturating_sub(15)..].join("\n")
     }
 
-    /// Stops etcd as a kubelet does.
+    /// Stops etcd as a kubelet does. Panics if its verification fails.
     pub fn stop(mut self) {
         kill(
             Pid::from_raw(i32::try_from(self.child.id()).unwrap()),
@@ -210,6 +233,10 @@ impl Etcd {
         )
         .unwrap();
         self.child.wait().unwrap();
+        if self.verifies {
+            let log = std::fs::read_to_string(&self.log).unwrap();
+            judges::check_verification(&log).unwrap_or_else(|error| panic!("{error}\n{}", self.log_tail()));
+        }
     }
 
     pub fn etcdctl(&self, args: &[&str]) -> String {

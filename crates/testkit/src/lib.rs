@@ -19,6 +19,7 @@ pub mod eventually;
 pub mod fake_api;
 pub mod fake_stewards;
 pub mod idle;
+pub mod judges;
 pub mod kube_api;
 pub mod kube_objects;
 pub mod machine;

@@ -83,7 +83,7 @@ impl Bench<'_> {
             self.current.work.join("source"),
             Data::new(self.current.work, size),
         );
-        let mut etcd = Etcd::start(MinorVersion::V3_6, &source, &MemberAddress::new("bench"));
+        let mut etcd = Etcd::start_unverified(MinorVersion::V3_6, &source, &MemberAddress::new("bench"));
         self.current.snapshot(&etcd, &data.day)?;
         data.load_base(&etcd)?;
         self.current.snapshot(&etcd, &data.store)?;

@@ -138,7 +138,7 @@ fn a_member_with_an_old_volume_cannot_join() {
             !is_member,
             "{minor}: the old member has joined the restored cluster"
         );
-        left_over.stop();
+        drop(left_over);
 
         let listed = new[0].etcdctl(&["member", "list"]);
         let url = three.addresses[2].peer_url();

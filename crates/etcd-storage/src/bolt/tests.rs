@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::{
     BulkWriter, Db, Error, MetaError, PageWriter, RightEdge, TreeBuilder, bucket_value, check,
     format::{FREELIST_PAGE, HEADER, LEAF_PAGE, META, NO_FREELIST, PageHeader, branch_element},
-    testing::create,
+    testing::{create, judge},
     write_root_bucket,
 };
 
@@ -242,6 +242,7 @@ fn append(path: &Path, continued: &Path, db: &Db, edge: RightEdge, more: &[(Vec<
     let mut bytes = [fs::read(path).unwrap(), pages.into_sink()].concat();
     let at = 512 * usize::try_from(meta.txid % 2).unwrap();
     meta.write(&mut bytes[at..at + HEADER + META]);
+    judge(&bytes);
     fs::write(continued, bytes).unwrap();
 }
 

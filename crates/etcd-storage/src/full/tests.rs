@@ -11,6 +11,7 @@ use crate::{
     bolt::{
         self, BulkWriter, Db,
         format::{FREELIST_PAGE, HEADER, META, Meta, PageHeader, u64_at},
+        testing::finish,
     },
     checksum,
     compression::{Compression, Decoder},
@@ -123,8 +124,7 @@ fn with_records(records: &[Record], compaction: &[(&[u8], i64)]) -> Vec<u8> {
     for (name, at) in compaction {
         writer.put(name, &[record_key(*at, 0, false).as_ref()]).unwrap();
     }
-    let (pages, layout) = writer.finish().unwrap();
-    with_checksum(&[layout.head(), pages].concat())
+    with_checksum(&finish(writer).unwrap())
 }
 
 /// Wherever the history is compacted, but not during a compaction.
@@ -219,8 +219,7 @@ fn database(page_size: usize, buckets: &[&str], values: &[usize]) -> Vec<u8> {
                 .unwrap();
         }
     }
-    let (pages, layout) = writer.finish().unwrap();
-    [layout.head(), pages].concat()
+    finish(writer).unwrap()
 }
 
 fn with_checksum(database: &[u8]) -> Vec<u8> {
@@ -285,8 +284,7 @@ fn rejects_databases_of_other_programs() {
         writer.bucket(name.as_bytes(), 0, 100).unwrap();
         writer.put(b"some", &[b"thing"]).unwrap();
     }
-    let (pages, layout) = writer.finish().unwrap();
-    let found = scan(&with_checksum(&[layout.head(), pages].concat()), 4096);
+    let found = scan(&with_checksum(&finish(writer).unwrap()), 4096);
     assert!(matches!(found, Err(Error::Structure { .. })), "{found:?}");
 }
 

@@ -8,18 +8,17 @@ use std::{
     collections::HashMap,
     fs::{self, File},
     io::Read,
-    ops::ControlFlow,
     path::{Path, PathBuf},
 };
 
 use etcd_storage::{
-    assemble::{Error, History},
+    assemble::History,
     chain::{self, SnapshotKind, SnapshotRef},
     cluster::NewCluster,
     compression::Compression,
     full::IntegrityOverrides,
     object::{Chain, Object, RestoreTarget},
-    restore::{Options, Restored, restore},
+    restore::Options,
 };
 
 pub(crate) fn cases() -> Vec<Case> {
@@ -185,8 +184,4 @@ pub(crate) fn options(data_dir: &Path) -> Options {
         auth: None,
         overrides: IntegrityOverrides::default(),
     }
-}
-
-pub(crate) fn restore_to(chain: &Chain, data_dir: &Path) -> Result<Restored, Error> {
-    restore(chain, &options(data_dir), &mut |_| ControlFlow::Continue(()))
 }

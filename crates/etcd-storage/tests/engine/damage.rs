@@ -3,7 +3,6 @@
 use std::{
     fs,
     io::{Cursor, Read},
-    ops::ControlFlow,
     path::Path,
     sync::Arc,
 };
@@ -15,7 +14,10 @@ use etcd_storage::{
 };
 use testkit::rng::{Rng, damage};
 
-use crate::common::{self, Case, Stored, cases, plan, restore_to};
+use crate::{
+    common::{self, Case, Stored, cases, plan},
+    judged::{self, restore_to},
+};
 
 /// Attempts for each chain.
 const ATTEMPTS: u64 = 500;
@@ -116,7 +118,7 @@ fn a_failed_compaction_writes_no_snapshot() {
     };
     let mut out = Vec::new();
     let chain = plan(&case.objects(), None).unwrap();
-    let error = compact::compact(&chain, &options, &mut out, &mut |_| ControlFlow::Continue(())).unwrap_err();
+    let error = judged::compact(&chain, &options, &mut out).unwrap_err();
     assert!(
         error.object().is_some_and(|name| name.starts_with("Incr-")),
         "{error}"

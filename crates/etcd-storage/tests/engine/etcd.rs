@@ -14,55 +14,26 @@ use std::{
 };
 
 use etcd_storage::{
-    assemble::{self, History},
+    assemble,
     bolt::Db,
     compact,
-    full::{FullSummary, IntegrityOverrides, Scanner},
+    full::{FullSummary, Scanner},
     mvcc::MAX_START_REVISION,
-    object::{Chain, RestoreTarget},
-    restore::{Options, Restored, restore},
+    object::Chain,
+    restore::Options,
     schema::{DbInfo, MinorVersion},
     validate::{Verdict, full, sanity},
 };
 use serde_json::json;
-use testkit::etcd_server::{Etcd, MemberAddress, binaries, cluster, put_request};
+use testkit::etcd_server::{Etcd, MemberAddress, binaries, put_request};
 
-use crate::common::{
-    self,
-    from_etcd::{deltas_after, dumped_lines, full_object},
+use crate::{
+    common::{
+        self,
+        from_etcd::{deltas_after, dumped_lines, full_object},
+    },
+    judged::{self, options_for, restore, restore_for},
 };
-
-pub(crate) fn options_for(
-    data_dir: &Path,
-    addresses: &[MemberAddress],
-    name: &str,
-    minor: MinorVersion,
-) -> Options {
-    Options {
-        data_dir: data_dir.to_owned(),
-        cluster: cluster(addresses),
-        member: name.to_owned(),
-        target: RestoreTarget::Latest,
-        history: History::Kept,
-        minor: Some(minor),
-        newest: None,
-        bump_revision: None,
-        unknown_lease_ttl: None,
-        auth: None,
-        overrides: IntegrityOverrides::default(),
-    }
-}
-
-fn restore_for(
-    chain: &Chain,
-    data_dir: &Path,
-    addresses: &[MemberAddress],
-    name: &str,
-    minor: MinorVersion,
-) -> Restored {
-    let options = options_for(data_dir, addresses, name, minor);
-    restore(chain, &options, &mut |_| ControlFlow::Continue(())).unwrap()
-}
 
 fn fixture_on(name: &str, minor: MinorVersion) {
     let case = common::case(name);
@@ -169,12 +140,18 @@ fn etcd_members_restored_from_one_backup_form_a_cluster() {
             hashes.iter().all(|hash| *hash == hashes[0]),
             "{minor}: {hashes:?}"
         );
+        members.into_iter().for_each(Etcd::stop);
     }
 }
 
 #[test]
 fn etcd_members_can_join_a_restored_one() {
-    let minor = MinorVersion::V3_6;
+    for minor in MinorVersion::ALL {
+        joins_a_restored_member(minor);
+    }
+}
+
+fn joins_a_restored_member(minor: MinorVersion) {
     let case = common::case("gzip-basic");
     let dir = tempfile::tempdir().unwrap();
     let (first, second) = (MemberAddress::new("t1-0"), MemberAddress::new("t1-1"));
@@ -209,6 +186,8 @@ fn etcd_members_can_join_a_restored_one() {
     assert_eq!(two.value("after"), Some(b"restore".to_vec()));
     assert_eq!(two.hash_kv(), one.hash_kv());
     assert_eq!(two.hash_kv().1, revision);
+    one.stop();
+    two.stop();
 }
 
 /// With versions, transactions, old and new leases, a compaction, and users.
@@ -291,6 +270,7 @@ fn restores_exactly(minor: MinorVersion) {
     etcd.user = Some("root:secret");
     etcd.etcdctl(&["auth", "enable"]);
     assert!(etcd.etcdctl(&["user", "list"]).contains("root"));
+    etcd.stop();
 }
 
 /// Records and hash equal etcd's, even if a tombstone is exactly at the compact revision. etcdutl accepts the
@@ -336,7 +316,7 @@ fn compacts_like_etcd(minor: MinorVersion) {
             revision: Some(at),
         };
         let out = File::create(&snapshot).unwrap();
-        let made = compact::compact(&chain, &options, out, &mut |_| ControlFlow::Continue(())).unwrap();
+        let made = judged::compact(&chain, &options, out).unwrap();
         assert_eq!((made.revision, made.compact_revision), (last, at));
         let summary = scan(&snapshot);
         assert_eq!(
@@ -400,6 +380,7 @@ fn etcd_with_a_raised_revision_cancels_old_watches() {
         let (success, output) = etcd.try_etcdctl(&["get", "--rev", "100", "a"]);
         assert!(!success && output.contains("compacted"), "{minor}: {output}");
         assert_eq!(etcd.put("after", b"", 0), 1_000_058);
+        etcd.stop();
     }
 }
 
@@ -441,6 +422,7 @@ fn etcd_accepts_writes_at_the_highest_start_revision() {
         assert_eq!(etcd.put("after", b"", 0), MAX_START_REVISION + 1, "{minor}");
         let snapshot = dir.path().join("snapshot.db");
         etcd.snapshot(&snapshot);
+        etcd.stop();
         let chain = Chain {
             base: full_object(&snapshot),
             deltas: Vec::new(),

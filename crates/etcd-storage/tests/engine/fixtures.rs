@@ -7,11 +7,13 @@ use etcd_storage::{
     bolt::{self, Db},
     chain, dump,
     object::RestoreTarget,
-    restore::restore,
     validate::{Verdict, full},
 };
 
-use crate::common::{self, Case, cases, options, plan, restore_to};
+use crate::{
+    common::{self, Case, cases, options, plan},
+    judged::{restore, restore_to},
+};
 
 fn dumped(data_dir: &Path) -> (String, u32) {
     let db = Db::open(&data_dir.join("member/snap/db")).unwrap();

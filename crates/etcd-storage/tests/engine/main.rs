@@ -8,5 +8,8 @@ mod damage;
 mod data_dir;
 mod etcd;
 mod fixtures;
+mod judged;
+mod judges;
 mod keys;
 mod state;
+mod trees;

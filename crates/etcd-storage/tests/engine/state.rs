@@ -17,7 +17,7 @@ use etcd_storage::{
     compression::Compression,
     delta::{self, Event},
     object::{Chain, Object, RestoreTarget},
-    restore::{Options, Restored, restore},
+    restore::{Options, Restored},
     schema::MinorVersion,
 };
 use serde_json::Value;
@@ -31,11 +31,10 @@ use crate::{
         self,
         from_etcd::{deltas_after, dumped_lines, full_object},
     },
-    etcd::options_for,
+    judged::{self, DB, options_for, restore},
 };
 
 const MINOR: MinorVersion = MinorVersion::V3_6;
-const DB: &str = "member/snap/db";
 
 fn run(chain: &Chain, options: &Options) -> Restored {
     let restored = restore(chain, options, &mut |_| ControlFlow::Continue(())).unwrap();
@@ -48,7 +47,7 @@ fn compact_in(folder: &Path, chain: &Chain, out: impl io::Write) -> compact::Com
         work_dir: folder.to_owned(),
         revision: None,
     };
-    compact::compact(chain, &options, out, &mut |_| ControlFlow::Continue(())).unwrap()
+    judged::compact(chain, &options, out).unwrap()
 }
 
 /// The newest record of each key that is live at `revision`, from the lines of a dump.

@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use etcd_client::{Client, GetOptions, WatchOptions};
 use serde_json::{Value, json};
 use testkit::{
+    judges::{bbolt_check, check_verification},
     member::run_steward,
     rig::{Rig, Setup, WAIT_TIMEOUT, last_revision, restore_and_dump, revisions},
 };
@@ -257,6 +258,9 @@ async fn members_agree(etcd: &'static str) -> anyhow::Result<()> {
     .await?;
     let stored = rig.put("/kept/", 50).await?;
     rig.wait_until_stored(stored).await?;
+    for member in &mut rig.members {
+        member.wrapper = vec!["env".into(), "ETCD_VERIFY=all".into()];
+    }
     rig.lose_all_volumes().await?;
     rig.wait_until_all_vote().await?;
     let last = rig.put("/new/", 50).await?;
@@ -282,6 +286,11 @@ async fn members_agree(etcd: &'static str) -> anyhow::Result<()> {
             "{} lacks keys",
             member.name
         );
+    }
+    for member in &mut rig.members {
+        member.stop_launcher()?;
+        check_verification(&member.launcher_log()).with_context(|| member.log_tail())?;
+        bbolt_check(etcd.parse()?, &member.data_dir().join("member/snap/db"))?;
     }
     Ok(())
 }
