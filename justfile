@@ -50,12 +50,13 @@ test: check build
     e2e/lint-chart.sh
     {{ tools }} actionlint
     actionlint
+    DRUID_BBOLT_CHECK=1 {{ nextest }} --lib -E 'package(etcd-storage) & test(/^(bolt|full|schema|validate)::/)'
     {{ nextest }} --test changes
     e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker -- --skip process::drains::
     just up
     {{ cluster }}/stores.sh up gcs azurite
     {{ swift }} up
-    e2e/crowded.sh {{ scenarios }} --test api_server --test cluster_api --test stores -- --skip seaweedfs::
+    e2e/crowded.sh {{ scenarios }} --test api_server --test cluster_api --test stores -- --skip seaweedfs:: --skip ceph::
     just test-seaweedfs
     just install
     {{ scenarios }} --test cluster
@@ -65,7 +66,11 @@ test: check build
 [group("tests")]
 test-long: down
     DRUID_KUBERNETES=oldest just install one cluster
-    just down shake 8 1 4 shake-cluster 4 1 4
+    just down power
+    {{ cluster }}/stores.sh up ceph
+    {{ scenarios }} --test stores ceph::
+    {{ cluster }}/stores.sh down ceph
+    just shake 8 1 4 shake-cluster 4 1 4
     {{ tools }} cert-manager prometheus etcd-druid-objects patroni
     {{ cluster }}/images.sh etcd:3.4
     {{ unlimited }} --test steward process::drains::
@@ -112,6 +117,12 @@ model-changes lives="1000" seed=`date +%s` profile="dev":
 shake runs="20" seed=`date +%s` parallel="4": build
     {{ tools }} kubernetes
     SHAKE_RUNS={{ runs }} SHAKE_SEED={{ seed }} SHAKE_PARALLEL={{ parallel }} {{ unlimited }} --test shaker
+
+# Cut the power, fill the disk, or fail a call at each step that writes a volume or a Local store
+[group("by hand")]
+power *filter: build
+    {{ tools }} syscall-gate
+    {{ scenarios }} --profile unlimited --success-output immediate --test-threads 4 --test power {{ filter }}
 
 # The shaker in the dev cluster: random edits, mistakes, tasks, kills and evictions. `shake-cluster 1 17` repeats seed 17
 [group("by hand")]

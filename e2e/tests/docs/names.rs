@@ -7,12 +7,13 @@ use anyhow::{Result, ensure};
 use crate::pages::{files, prose};
 
 /// The pages that speak of the code. The guides and the reference also name things of etcd and Kubernetes.
-const PAGES: [&str; 8] = [
+const PAGES: [&str; 9] = [
     "CONTRIBUTING.md",
     "crates/README.md",
     "docs/architecture.md",
     "docs/design",
     "docs/glossary.md",
+    "docs/guarantees.md",
     "docs/testing.md",
     "e2e/README.md",
     "e2e/cluster/README.md",
