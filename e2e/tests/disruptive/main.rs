@@ -4,5 +4,6 @@ mod authority;
 mod gardener;
 mod gate;
 mod interruptions;
+mod lagging_api;
 mod lost_node;
 mod undecodable;
