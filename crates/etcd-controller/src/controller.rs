@@ -51,15 +51,17 @@ impl EtcdController {
     ///
     /// These two objects record how far a change has come. A plan that is based on a stale read of them would undo the
     /// last step.
-    fn has_stale_cache(&self, etcd: &Etcd) -> bool {
+    async fn has_stale_cache(&self, etcd: &Etcd) -> bool {
         let applier = &self.context.applier;
-        self.caches
-            .stateful_set(etcd)
-            .is_some_and(|set| applier.has_replaced(&*set))
-            || self
-                .caches
-                .applied_config(etcd)
-                .is_some_and(|config| applier.has_replaced(&config))
+        if let Some(set) = self.caches.stateful_set(etcd)
+            && applier.is_stale(&*set).await
+        {
+            return true;
+        }
+        match self.caches.applied_config(etcd) {
+            Some(config) => applier.is_stale(&config).await,
+            None => false,
+        }
     }
 }
 
@@ -85,7 +87,7 @@ impl Reconciler for EtcdController {
             return finalize(ctx, &etcd).await;
         }
         self.backup_secrets.check(&etcd);
-        if self.has_stale_cache(&etcd) {
+        if self.has_stale_cache(&etcd).await {
             return Ok(Action::requeue(CACHE_DELAY));
         }
         let Some(etcd) = retain(ctx, etcd).await? else {

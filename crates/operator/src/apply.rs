@@ -30,7 +30,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
-use self::recent_writes::RecentWrites;
+use self::recent_writes::{CacheState, RecentWrites};
 
 /// No object has this resource version: etcd begins with revision 1, and its first write makes revision 2.
 pub const VERSION_OF_NONE: &str = "1";
@@ -122,9 +122,21 @@ impl Applier {
         }
     }
 
-    /// Whether this applier has just written a later version of the `cached` object.
-    pub fn has_replaced<K: Applicable>(&self, cached: &K) -> bool {
-        self.writes.is_newer_than(cached)
+    /// Whether this applier has written a later version of the `cached` object.
+    fn has_replaced<K: Applicable>(&self, cached: &K) -> bool {
+        self.writes.compare(cached) != CacheState::Current
+    }
+
+    /// Whether `cached` may lack a write of this applier, so that nothing may be planned from it. If the write is
+    /// overdue, the API server is asked which version to wait for.
+    pub async fn is_stale<K: Applicable>(&self, cached: &K) -> bool {
+        if self.writes.compare(cached) == CacheState::Overdue {
+            let api = Api::<K>::namespaced(self.client.clone(), &cached.namespace_any());
+            if let Ok(stored) = api.get(&cached.name_any()).await {
+                self.writes.record(&stored);
+            }
+        }
+        self.has_replaced(cached)
     }
 
     pub fn manager(&self) -> &'static str {

@@ -18,7 +18,7 @@ use e2e::{
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
 use serde_json::json;
-use testkit::writer::WriterOptions;
+use testkit::{eventually::eventually, writer::WriterOptions};
 use tokio::{time::sleep, try_join};
 
 /// Enough for several reconciles on a stale cache.
@@ -173,6 +173,37 @@ async fn controllers_hibernate_and_create_an_etcd_again() -> Result<()> {
             Box::pin(cluster.take(Step::CreateAgain))
         )?;
         cluster.check_writes(&["etcdmembers", "statefulsets/t1"], &[])?;
+        cluster.finish().await
+    })
+    .await
+}
+
+/// The cached StatefulSet still has one replica. A scale-in that begins from there takes the pods of two voters at once.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Druid in the dev cluster, and no other test there"]
+async fn controllers_take_back_a_scale_out_that_their_cache_lacks() -> Result<()> {
+    /// More than the minute for which a controller remembers its writes. A client gives up a silent watch after five.
+    const LONG_STALL: Duration = Duration::from_secs(70);
+
+    run_lagging("lag-stall", |ns, lag| async move {
+        let mut cluster = Box::pin(Cluster::start(ns, lag.clone(), 1)).await?;
+        let stall = lag.stall("statefulsets");
+        cluster.run.etcd.edit(&[Edit::Replicas(3)]).await?;
+        eventually(async || {
+            let voters = cluster.run.writer.voters();
+            ensure!(voters.len() == 3, "the voters are {voters:?}");
+            Ok(())
+        })
+        .await?;
+
+        cluster.run.etcd.edit(&[Edit::Replicas(1)]).await?;
+        sleep(LONG_STALL).await;
+        stall.drop_events().await?;
+        cluster.run.writer.check_availability().await?;
+
+        cluster.take(Step::Settle).await?;
+        cluster.check_writes(&SCALED_IN, &[3, 2, 1])?;
+        cluster.run.writer.check_availability().await?;
         cluster.finish().await
     })
     .await

@@ -13,9 +13,20 @@ use api::Namespaced as _;
 use kube::{Resource, ResourceExt as _};
 use tokio::time::Instant;
 
-/// This long after a write, the cache counts as current whatever version it has. An API server that was restored from a
-/// backup begins at lower versions, so the cache might never catch up.
-const MAX_LAG: Duration = Duration::from_mins(1);
+/// A cache that still lacks a write after this time is *overdue*. Either its watch has stalled, or the API server was
+/// restored from a backup and begins at lower versions. Only a read can tell which.
+const USUAL_LAG: Duration = Duration::from_mins(1);
+/// A write that no cache has shown is forgotten after this time, because its object may have been deleted. A silent
+/// watch is opened again after five minutes.
+const MAX_LAG: Duration = Duration::from_hours(1);
+
+/// How a cached object compares with the last write of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CacheState {
+    Current,
+    Behind,
+    Overdue,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct RecentWrites(Mutex<Writes>);
@@ -31,6 +42,8 @@ struct Writes {
 struct Write {
     resource_version: u64,
     at: Instant,
+    /// How long the write is remembered: less long once the cache has shown it.
+    lifetime: Duration,
 }
 
 impl RecentWrites {
@@ -40,24 +53,34 @@ impl RecentWrites {
             return;
         };
         let (mut writes, at) = (self.lock(), Instant::now());
-        if writes.swept_at.is_none_or(|swept| swept.elapsed() > MAX_LAG) {
-            writes.last.retain(|_, write| write.at.elapsed() < MAX_LAG);
+        if writes.swept_at.is_none_or(|swept| swept.elapsed() > USUAL_LAG) {
+            writes.last.retain(|_, write| write.at.elapsed() < write.lifetime);
             writes.last.shrink_to_fit();
             writes.swept_at = Some(at);
         }
-        writes.last.insert(key(stored), Write { resource_version, at });
+        writes.last.insert(
+            key(stored),
+            Write {
+                resource_version,
+                at,
+                lifetime: MAX_LAG,
+            },
+        );
     }
 
-    /// Whether a recent write has made a later version of the object than `cached`.
-    pub(super) fn is_newer_than<K: Resource<DynamicType = ()>>(&self, cached: &K) -> bool {
-        let writes = self.lock();
-        let recent = writes
-            .last
-            .get(&key(cached))
-            .filter(|write| write.at.elapsed() < MAX_LAG);
-        recent
-            .zip(version(cached))
-            .is_some_and(|(write, cached)| cached < write.resource_version)
+    pub(super) fn compare<K: Resource<DynamicType = ()>>(&self, cached: &K) -> CacheState {
+        let mut writes = self.lock();
+        let Some((write, version)) = writes.last.get_mut(&key(cached)).zip(version(cached)) else {
+            return CacheState::Current;
+        };
+        if version >= write.resource_version {
+            write.lifetime = USUAL_LAG;
+            CacheState::Current
+        } else if write.at.elapsed() < USUAL_LAG {
+            CacheState::Behind
+        } else {
+            CacheState::Overdue
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Writes> {
@@ -93,13 +116,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_cache_is_behind_until_it_has_the_write_or_a_minute_has_passed() {
+    async fn time_alone_makes_no_cache_current() {
         let writes = RecentWrites::default();
+        let state = |name, version| writes.compare(&object(name, version));
         writes.record(&object("main", "10"));
-        let is_behind = |name, version| writes.is_newer_than(&object(name, version));
-        assert!(is_behind("main", "9"));
-        assert!(!is_behind("main", "10") && !is_behind("main", "11") && !is_behind("other", "9"));
-        tokio::time::advance(MAX_LAG).await;
-        assert!(!is_behind("main", "9"));
+        assert_eq!(state("main", "9"), CacheState::Behind);
+        assert_eq!(state("other", "9"), CacheState::Current);
+
+        tokio::time::advance(2 * USUAL_LAG).await;
+        writes.record(&object("other", "20"));
+        assert_eq!(state("main", "9"), CacheState::Overdue);
+        assert_eq!(state("main", "10"), CacheState::Current);
+        assert_eq!(state("main", "11"), CacheState::Current);
     }
 }
