@@ -243,3 +243,34 @@ async fn a_withdrawn_rewind_stops_no_etcd_that_serves() -> Result<()> {
     })
     .await
 }
+
+/// The watch still shows the order when the member loses its quorum for a while.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the API server of the dev cluster"]
+async fn a_withdrawn_recovery_stops_no_etcd_that_waits_for_its_peers() -> Result<()> {
+    run("lag-recovery", |ns| async move {
+        let cluster = Cluster::start(ns).await?;
+        let (members, pids) = (&cluster.rig.members, cluster.etcd_pids()?);
+        for member in members {
+            cluster.wait_for_reason(member, "Serving").await?;
+        }
+        let order = recovery(cluster.id, "Stopping");
+        cluster.annotate(annotation::RECOVERY, Some(&order)).await?;
+        cluster.check_etcds_keep_running(&pids).await?;
+        let stall = cluster.lag.stall("etcdmembers");
+        cluster.withdraw_order().await?;
+
+        let paused = [members[1].pause_etcd(), members[2].pause_etcd()];
+        eventually(async || {
+            let (reason, _) = members[0].condition("Ready").await?;
+            ensure!(reason != "Serving", "t1-0 serves without its peers");
+            Ok(())
+        })
+        .await?;
+        cluster.check_etcds_keep_running(&pids[..1]).await?;
+        drop(paused);
+        stall.drop_events().await?;
+        cluster.finish().await
+    })
+    .await
+}

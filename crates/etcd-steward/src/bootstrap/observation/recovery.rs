@@ -101,7 +101,7 @@ pub(in crate::bootstrap) async fn member_with_newer_data(
 
 /// Whether this member has to wait for the records without a timeout, because it takes or took part in a recovery.
 pub(super) fn needs_records(context: &MemberContext) -> bool {
-    is_marked(context) || RecoveryWatch::new(context).stops_member(context)
+    is_marked(context) || RecoveryWatch::new(context).order_to_stop(context).is_some()
 }
 
 /// Whether the member has stopped for a recovery. A mark that can't be read counts too.
@@ -135,11 +135,19 @@ impl RecoveryWatch {
         }
     }
 
-    /// Whether the order, as the watch has seen it last, requires that this member's etcd is stopped.
-    fn stops_member(&self, context: &MemberContext) -> bool {
+    /// The order that the watch has seen last, if it requires that this member's etcd is stopped.
+    fn order_to_stop(&self, context: &MemberContext) -> Option<Recovery> {
         let recovery = self.0.as_ref().and_then(|order| order.borrow().given().cloned());
         // The restoring member is exempt. It has stopped in the previous phase, so any etcd it runs is the new cluster.
-        recovery.is_some_and(|recovery| !is_restoring_member(context, &recovery))
+        recovery.filter(|recovery| !is_restoring_member(context, recovery))
+    }
+
+    /// Whether a read confirms an order to stop. A watch that lags may still show one that was withdrawn.
+    async fn stops_member(&self, context: &MemberContext) -> bool {
+        match self.order_to_stop(context) {
+            Some(order) => is_wanted(context, &order).await,
+            None => false,
+        }
     }
 }
 
@@ -154,7 +162,8 @@ pub async fn stop_lost_cluster(context: MemberContext) {
                 recovery.sleep(backoff.next_wait()).await;
                 let mut running = context.etcd.running();
                 let runs = running.borrow_and_update().is_some();
-                let is_unwanted = runs && (recovery.stops_member(&context) || is_replaced(&context).await);
+                let is_unwanted =
+                    runs && (recovery.stops_member(&context).await || is_replaced(&context).await);
                 // If etcd has restarted during the check, the result is stale: the new process may run on other data.
                 if is_unwanted && matches!(running.has_changed(), Ok(false)) {
                     warn!("stopping etcd: its cluster has no quorum, and a new one takes its place");
