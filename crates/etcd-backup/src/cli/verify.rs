@@ -2,10 +2,13 @@
 
 mod report;
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use snapstore::{
-    Listing, SnapshotName, SnapshotStore, StoredSnapshot,
+    Listing, ManifestIndex, SnapshotName, SnapshotStore, StoredSnapshot,
     chain::{self, Chain},
 };
 
@@ -30,8 +33,15 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let (listing, mut backups) = list(&store, args.etcd_uid.as_deref()).await?;
-    let (mut chains, _) = chain::group(&listing.snapshots, |snapshot| !snapshot.excluded);
+    let (listing, etcd_uid) = (store.list().await?, args.etcd_uid.as_deref());
+    // A missing key is reported for each snapshot that needs it.
+    let rules = Rules::newest(Purpose::Survey, etcd_uid);
+    let mut backups = Backups::of_listing(&store, listing.clone(), rules).await?;
+    let timelines = timelines(&store, listing, &backups, &args).await?;
+    let mut chains: Vec<_> = timelines
+        .iter()
+        .flat_map(|snapshots| chain::group(snapshots, |snapshot| !snapshot.excluded).0)
+        .collect();
     if !args.all {
         chains = chains.split_off(chains.len().saturating_sub(1));
     }
@@ -81,17 +91,45 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     Ok(report.exit())
 }
 
-/// All snapshots, or those that a restore of this Etcd may use.
-async fn list(store: &Arc<SnapshotStore>, etcd_uid: Option<&str>) -> Result<(Listing, Backups), CliError> {
-    let mut listing = store.list().await?;
-    // A missing key is reported for each snapshot that needs it.
-    let rules = Rules::newest(Purpose::Survey, etcd_uid);
-    let backups = Backups::of_listing(store, listing.clone(), rules).await?;
-    if etcd_uid.is_some() {
-        let others = backups.of_other_clusters();
-        listing.snapshots.retain(|stored| !others.contains(&stored.name));
+/// The snapshots to verify. If an Etcd is named, those of each of its clusters form a timeline of their own, because
+/// no chain leads from one cluster to the next. The timeline that a restore uses comes last.
+async fn timelines(
+    store: &SnapshotStore,
+    listing: Listing,
+    backups: &Backups,
+    args: &Args,
+) -> Result<Vec<Vec<StoredSnapshot>>, CliError> {
+    let (mut snapshots, others) = (listing.snapshots, backups.of_other_clusters());
+    let Some(etcd_uid) = args.etcd_uid.as_deref().filter(|_| !others.is_empty()) else {
+        return Ok(vec![snapshots]);
+    };
+    if !args.all {
+        snapshots.retain(|stored| !others.contains(&stored.name));
+        return Ok(vec![snapshots]);
     }
-    Ok((listing, backups))
+    // The catalog knows the clusters of all full snapshots, but not those of older deltas.
+    let mut manifests = ManifestIndex::default();
+    manifests.look_up(store, snapshots.iter().collect()).await?;
+    let other_clusters: BTreeSet<_> = others
+        .iter()
+        .filter_map(|name| manifests.cluster_of(name))
+        .collect();
+    let mut origins = backups.origins();
+    origins.retain(|origin| other_clusters.contains(origin.cluster.as_str()));
+    origins.sort_by_key(|origin| origin.since);
+    let mut timelines = Vec::new();
+    for origin in origins {
+        let timeline = snapshots
+            .extract_if(.., |stored| {
+                manifests.cluster_of(&stored.name) == Some(&origin.cluster)
+            })
+            .collect();
+        if origin.was_run_by(etcd_uid) {
+            timelines.push(timeline);
+        }
+    }
+    timelines.push(snapshots);
+    Ok(timelines)
 }
 
 /// The last revision of each snapshot that was verified; `None` if it isn't intact.

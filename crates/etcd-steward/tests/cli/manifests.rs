@@ -210,6 +210,25 @@ async fn verify_and_restore_agree_about_a_shared_prefix() {
     }
 }
 
+#[tokio::test]
+async fn verify_all_checks_each_timeline_of_the_etcd_and_no_other() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path(), None);
+    let foreign = ["Full-00000000-00000050-120", "Incr-00000051-00000060-130"];
+    put_all(&store, &EARLIER, origin("u", "a", 100)).await;
+    put_all(&store, &foreign, origin("v", "b", 120)).await;
+    put_all(&store, &LATER, origin("u", "c", 200)).await;
+    let verified = on(folder.path(), "verify", &["--etcd-uid=u", "--all", "-o=json"])
+        .ok()
+        .json();
+    let chains = verified["chains"].as_array().unwrap().iter();
+    let snapshots = chains.flat_map(|chain| chain["snapshots"].as_array().unwrap());
+    let names: Vec<_> = snapshots
+        .map(|snapshot| snapshot["name"].as_str().unwrap())
+        .collect();
+    assert_eq!(names, [EARLIER, LATER].concat());
+}
+
 /// The first full snapshot of a cluster is empty, so only its deltas show how many keys there should be.
 #[tokio::test]
 async fn prune_keeps_the_only_backups_of_lost_keys() {
