@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::{
     reasons::{self, Passing},
-    target::{is_suspended, summaries},
+    target::{has_unseen_edit, is_suspended, summaries},
 };
 
 /// A member that goes down this close to the announced replacement of its pod goes down because of that.
@@ -94,7 +94,7 @@ impl PlannedChange {
             && reason(all_members_updated::TYPE) == all_members_updated::NOT_ALL_UPDATED;
         let between_members = [
             is_resized.then_some(Self::Scaling),
-            is_outdated.then_some(Self::Updating),
+            (is_outdated || has_unseen_edit(etcd)).then_some(Self::Updating),
         ];
         causes
             .into_iter()

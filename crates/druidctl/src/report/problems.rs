@@ -20,7 +20,7 @@ use serde::Serialize;
 use crate::{
     hint::next_step,
     reasons::Subject,
-    target::{is_suspended, path_of, summaries},
+    target::{has_unseen_edit, is_suspended, path_of, summaries},
 };
 
 /// Conditions that concern the health of an Etcd, with the status of a healthy one.
@@ -193,6 +193,14 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         .flat_map(|status| &status.conditions)
         .filter_map(problem)
         .collect();
+    if has_unseen_edit(etcd) {
+        problems.extend(problem(&Condition::new(
+            all_members_updated::TYPE,
+            ConditionStatus::False,
+            all_members_updated::NOT_ALL_UPDATED,
+            "the status is older than the newest edit",
+        )));
+    }
     let statuses = || {
         members
             .iter()

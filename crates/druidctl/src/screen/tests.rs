@@ -78,6 +78,21 @@ fn a_running_recovery_is_the_remedy() {
 }
 
 #[test]
+fn a_status_from_before_an_edit_is_not_healthy() {
+    let mut cluster = healthy();
+    cluster["etcd"]["status"]["conditions"] = json!([
+        {"type": "Ready", "status": "True", "reason": "Quorate"},
+        {"type": "AllMembersUpdated", "status": "True", "reason": "AllMembersUpdated", "observedGeneration": 3},
+    ]);
+    for (generation, health) in [(3, "Healthy"), (4, "Updating")] {
+        cluster["etcd"]["metadata"]["generation"] = json!(generation);
+        let report = report_of(&cluster);
+        assert_eq!(report.health().as_str(), health);
+        assert_eq!(report.healthy, health == "Healthy");
+    }
+}
+
+#[test]
 fn rounded_sizes_do_not_contradict_the_share_of_the_quota() {
     let mut cluster = healthy();
     cluster["etcd"]["spec"]["etcd"] = json!({"quota": "2Gi"});

@@ -169,6 +169,12 @@ impl SnapshotStatus {
         let delta_size = quantity::from_bytes(self.delta_sizes.values().sum());
         self.context.status.update(|status| {
             let snapshots = &mut status.snapshots;
+            // The oldest snapshot of the previous store says nothing about this one. Retention reports it anew.
+            if snapshots.chain.as_ref().map(|chain| &chain.store)
+                != self.identity.as_ref().map(|chain| &chain.store)
+            {
+                snapshots.oldest_full_time = None;
+            }
             snapshots.chain.clone_from(&self.identity);
             snapshots.uncovered_revisions = Some(uncovered);
             snapshots.covered_until = covered_until;
