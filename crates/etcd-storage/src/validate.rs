@@ -184,7 +184,8 @@ fn validate(
     } else {
         wal::read(&wal).map_err(from_wal)?
     };
-    if log.last_index == 0 && log.commit == 0 && is_uninitialized(&member, lock_timeout)? {
+    // From 3.6 on, the database may have applied the founders' entries before the log has them.
+    if log.is_blank() && is_new && has_only(&snap, &[WRITE_PROBE, "db"])? {
         return Err(Rejection::Uninitialized);
     }
     let snapshot = snap::find_newest(&snap, &log).map_err(from_snap)?;
@@ -209,8 +210,8 @@ fn open(path: &SafePath, lock_timeout: Duration) -> Result<(Db, u64), Rejection>
     Ok((Db::from_file(file).map_err(from_bolt)?, size))
 }
 
-/// Whether the folder `snap` is as etcd's first start leaves it until the log has an entry. etcd creates the folders,
-/// then an empty database, then an empty log, and may die in the middle of each.
+/// Whether a data directory without a log was left by a first start that didn't finish. Before the log, etcd creates
+/// the folders and then an empty database, and may die in the middle of each.
 fn is_uninitialized(member: &SafePath, lock_timeout: Duration) -> Result<bool, Rejection> {
     let (snap, path) = (member.join("snap"), member.join("snap/db"));
     if !exists(&snap)? {

@@ -159,6 +159,10 @@ impl Trial {
         ensure!(identity.contains(&format!("\"{cluster:x}\"")), "{identity}");
         let restoration = &status(&self.rig).await?["lastRestoration"];
         ensure!(restoration["status"] != "Failed", "{restoration}");
+        if restoration["type"] == "FromSnapshot" {
+            // The task of a recovery or a rewind waits for this.
+            ensure!(restoration["revision"].is_i64(), "{restoration}");
+        }
         self.rig.check_etcd_members(cluster)
     }
 

@@ -168,6 +168,9 @@ async fn restore(
     context.status.update(|status| {
         if let Some(restoration) = &mut status.last_restoration {
             restoration.revision = Some(new.restored.data_revision);
+            if new.restored.revision > new.restored.data_revision {
+                restoration.raised_to = Some(new.restored.revision);
+            }
         }
         if matches!(cause, RestoreCause::Recovery(_)) {
             status.abandoned_revisions = Some(AbandonedRevisions {

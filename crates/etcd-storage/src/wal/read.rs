@@ -38,6 +38,8 @@ pub(crate) struct WalInfo {
     pub(crate) last_term: u64,
     /// Commit index.
     pub(crate) commit: u64,
+    /// Whether the member has voted in any term.
+    pub(crate) has_voted: bool,
     /// From this index to the last one, no entry is missing. etcd deletes old files, and a leader's snapshot leaves a
     /// gap.
     pub(crate) complete_from: u64,
@@ -56,6 +58,11 @@ impl WalInfo {
     pub(crate) fn can_replay_from(&self, snapshot: LogPosition) -> bool {
         let newest = self.snapshots.iter().map(|snapshot| snapshot.index).max();
         self.complete_from <= snapshot.index && newest <= Some(self.last_index)
+    }
+
+    /// Whether Raft has stored nothing that it must remember: no entry, no snapshot and no vote.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.last_index == 0 && self.commit == 0 && !self.has_voted
     }
 
     /// Whether it ends with the entries for the first members of the cluster, which each of them writes itself.
@@ -267,9 +274,9 @@ impl Reader {
                 (info.last_index, info.last_term) = (entry.index, entry.term);
             }
             record_type::STATE => {
-                info.commit = HardState::decode(data)
-                    .map_err(|_| "state can't be decoded")?
-                    .commit;
+                let state = HardState::decode(data).map_err(|_| "state can't be decoded")?;
+                info.commit = state.commit;
+                info.has_voted |= state.vote != 0;
             }
             record_type::SNAPSHOT => {
                 let snapshot = WalSnapshot::decode(data).map_err(|_| "snapshot can't be decoded")?;

@@ -197,7 +197,7 @@ impl<'a> RestoreReport<'a> {
     }
 
     /// Replaces `lastRestoration` by a new report, with `change` applied. The new report keeps the raised revision of
-    /// any earlier restore, and the reason and the cluster IDs of this one.
+    /// any earlier restore, and the reason, the revision and the cluster IDs of this one.
     fn update(&self, change: impl FnOnce(&mut Restoration)) {
         self.status.update(|status| {
             let last = status.last_restoration.take();
@@ -205,11 +205,13 @@ impl<'a> RestoreReport<'a> {
             // one.
             let raised_to = last.as_ref().and_then(|last| last.raised_to);
             let this = last.filter(|last| last.start_time.as_ref() == Some(&self.start_time));
+            let revision = this.as_ref().and_then(|this| this.revision);
             let (reason, cluster_id, replaced_cluster_ids) = this
                 .map(|this| (this.reason, this.cluster_id, this.replaced_cluster_ids))
                 .unwrap_or_default();
             let mut restoration = Restoration {
                 reason,
+                revision,
                 cluster_id,
                 replaced_cluster_ids,
                 recovery_uid: self.recovery_uid.clone(),
