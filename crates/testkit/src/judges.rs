@@ -6,7 +6,7 @@ use anyhow::ensure;
 use etcd_storage::schema::MinorVersion;
 use tempfile::NamedTempFile;
 
-use crate::etcd_server::binaries;
+use crate::machine::tool;
 
 /// bbolt reads so many bytes to find the page size. Only databases with the tiny pages of tests are shorter.
 const MIN_FILE_LEN: usize = 4096;
@@ -16,7 +16,7 @@ const MIN_FILE_LEN: usize = 4096;
 /// bbolt ignores what follows the last page, such as a snapshot's checksum. In a database without a freelist, it takes
 /// all unreachable pages for free.
 pub fn bbolt_check(minor: MinorVersion, database: &Path) -> anyhow::Result<()> {
-    let output = Command::new(binaries(minor).join("bbolt"))
+    let output = Command::new(tool(&format!("etcd-{minor}/bbolt"))?)
         .arg("check")
         .arg(database)
         .output()?;

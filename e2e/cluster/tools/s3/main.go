@@ -32,7 +32,7 @@ func serve(dir, listen string) error {
 			return err
 		}
 	}
-	backend, err := posix.New(buckets, meta.XattrMeta{}, posix.PosixOpts{VersioningDir: versions, Concurrency: 64})
+	backend, err := posix.New(buckets, meta.XattrMeta{}, posix.PosixOpts{VersioningDir: versions, Concurrency: 64, CopyObjectThreshold: 5 << 30})
 	if err != nil {
 		return err
 	}

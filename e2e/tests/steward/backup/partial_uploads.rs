@@ -16,7 +16,7 @@ async fn provoke_partial_uploads(
     rig: &Rig,
     stub: &S3Stub,
     fault: S3Fault,
-    reason: &str,
+    reasons: &[&str],
 ) -> anyhow::Result<i64> {
     let stored = rig.members[0].backup_status().await?;
     let covered = stored.last_delta.or(stored.last_full).context("a snapshot")?;
@@ -24,7 +24,7 @@ async fn provoke_partial_uploads(
     let revision = rig.put(&format!("/{fault:?}/"), 5).await?;
     rig.wait_until("the partial upload is reported", async || {
         let error = rig.members[0].backup_status().await?.error.context("no error")?;
-        ensure!(error.reason == reason, "{error:?}");
+        ensure!(reasons.contains(&error.reason.as_str()), "{error:?}");
         ensure!(
             stub.affected_uploads() >= 3,
             "{} partial uploads",
@@ -38,7 +38,7 @@ async fn provoke_partial_uploads(
     let newest = reported.last_delta.or(reported.last_full).context("a snapshot")?;
     ensure!(newest.name == covered.name, "{} counts as stored", newest.name);
     let ready = rig.members[0].condition("BackupReady").await?;
-    ensure!(ready.0 == reason, "{ready:?}");
+    ensure!(reasons.contains(&ready.0.as_str()), "{ready:?}");
     println!("{fault:?}: BackupReady {}: {}", ready.0, ready.1);
     Ok(revision)
 }
@@ -47,13 +47,14 @@ async fn provoke_partial_uploads(
 #[tokio::test]
 async fn half_an_upload_never_counts() -> anyhow::Result<()> {
     let (rig, stub) = with_stub().await?;
-    for (fault, reason) in [
-        (S3Fault::PartialUploadError, "Corrupt"),
-        (S3Fault::PartialUploadSuccess, "Corrupt"),
-        (S3Fault::PartialUploadHidden, "Corrupt"),
-        (S3Fault::PartialUploadOverwrite, "StoreUnavailable"),
+    for (fault, reasons) in [
+        (S3Fault::PartialUploadError, &["Corrupt"][..]),
+        (S3Fault::PartialUploadSuccess, &["Corrupt"]),
+        (S3Fault::PartialUploadHidden, &["Corrupt"]),
+        // The attempts take turns: one leaves half an object, and the next finds and deletes it.
+        (S3Fault::PartialUploadOverwrite, &["StoreUnavailable", "Corrupt"]),
     ] {
-        let revision = provoke_partial_uploads(&rig, &stub, fault, reason).await?;
+        let revision = provoke_partial_uploads(&rig, &stub, fault, reasons).await?;
         stub.set(S3Fault::None);
         rig.wait_until("backups work again", async || {
             let reported = rig.members[0].backup_status().await?;
@@ -75,7 +76,8 @@ async fn half_an_upload_never_counts() -> anyhow::Result<()> {
 #[tokio::test]
 async fn a_partial_object_that_cannot_be_deleted_is_reported_and_skipped() -> anyhow::Result<()> {
     let (rig, stub) = with_stub().await?;
-    let revision = provoke_partial_uploads(&rig, &stub, S3Fault::PartialUploadUndeletable, "Corrupt").await?;
+    let revision =
+        provoke_partial_uploads(&rig, &stub, S3Fault::PartialUploadUndeletable, &["Corrupt"]).await?;
     let ready = rig.members[0].condition("BackupReady").await?;
     let names_object = ["Incr-", "Full-"].iter().any(|kind| ready.1.contains(kind));
     ensure!(names_object && ready.1.contains("remove it by hand"), "{ready:?}");
