@@ -70,7 +70,7 @@ test-long: down
     {{ cluster }}/stores.sh up ceph
     {{ scenarios }} --test stores ceph::
     {{ cluster }}/stores.sh down ceph
-    just shake 8 1 4 shake-cluster 4 1 4
+    just shake 8 1 4 shake-cluster 4 1 4 robustness
     {{ tools }} cert-manager prometheus etcd-druid-objects patroni
     {{ cluster }}/images.sh etcd:3.4
     {{ unlimited }} --test steward process::drains::
@@ -128,6 +128,12 @@ power *filter: build
 [group("by hand")]
 shake-cluster runs="30" seed=`date +%s` parallel="4": install
     SHAKE_RUNS={{ runs }} SHAKE_SEED={{ seed }} SHAKE_PARALLEL={{ parallel }} {{ unlimited }} --test cluster_shaker
+
+# etcd's robustness checker judges histories across Druid's procedures. `robustness 1 17` repeats seed 17
+[group("by hand")]
+robustness runs="6" seed="1" parallel="3": install
+    {{ tools }} robustness
+    ROBUSTNESS_RUNS={{ runs }} ROBUSTNESS_SEED={{ seed }} ROBUSTNESS_PARALLEL={{ parallel }} {{ unlimited }} --test robustness
 
 # Test the random tests: they have to fail with each Druid that lacks a safeguard. The kinds are steward, cluster and model
 [group("by hand")]
