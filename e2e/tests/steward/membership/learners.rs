@@ -62,8 +62,12 @@ async fn learners_are_not_updated_on_affected_versions() -> anyhow::Result<()> {
         let reported = rig.members[1].get_member().await?;
         ensure!(reported.role() == MemberRole::Learner, "{reported:?}");
         // Without data it would only join again with its new URL.
-        let member = rig.members[1].data_dir().join("member");
-        ensure!(member.join("snap/db").exists() && member.join("wal").read_dir()?.count() > 0);
+        let files = rig.members[1].data_dir().join("member/snap").read_dir()?;
+        let mut names = files.flatten().map(|file| file.file_name());
+        ensure!(
+            names.any(|name| name.as_encoded_bytes().starts_with(b"tmp")),
+            "no snapshot is arriving"
+        );
         Ok(())
     })
     .await?;
