@@ -4,11 +4,13 @@
 //! for a fragment grows with the square of its events (`sendFragments` in `v3rpc/watch.go`), and is half a minute for a deletion
 //! of 80,000 keys. So a watch asks for fragments only after a response that would take too much memory.
 
-use std::time::Duration;
+use std::{panic::resume_unwind, time::Duration};
 
 use etcd_client::{WatchOptions, WatchResponse, WatchStream, proto::PbEvent};
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Code;
+use tracing::Instrument as _;
 
 use super::{CALL_TIMEOUT, Connector, EtcdError, batching, call};
 
@@ -35,9 +37,9 @@ enum Mode {
     Fragments,
 }
 
-/// A watch of this steward's own member. A response may end within a revision: it is then marked as a fragment.
-#[derive(Debug)]
-pub struct Watch {
+/// What a watch asks of etcd.
+#[derive(Debug, Clone)]
+struct Request {
     connector: Connector,
     /// `None` for all keys.
     key: Option<Vec<u8>>,
@@ -46,55 +48,106 @@ pub struct Watch {
     mode: Mode,
     /// Whether the connection is [read in batches](batching).
     is_batched: bool,
-    /// `None` after a change of the mode.
-    stream: Option<WatchStream>,
+}
+
+impl Request {
+    fn all_keys(connector: &Connector, start: i64) -> Self {
+        Self {
+            connector: connector.clone(),
+            key: None,
+            next: start,
+            mode: Mode::Whole,
+            is_batched: false,
+        }
+    }
+
+    /// Connects anew, since the token of an earlier connection may have expired.
+    async fn open(mut self) -> Result<Watch, EtcdError> {
+        let mut limit = MAX_WHOLE_BYTES;
+        if self.mode == Mode::MassDeletion {
+            // If the keys can't be counted, the watch falls back to fragments, which are slower but lose nothing.
+            let deleted = Box::pin(keys_lost_since(&self.connector, self.next - 1)).await;
+            match deleted.unwrap_or(0).saturating_mul(BYTES_PER_DELETED_KEY) {
+                bytes if bytes < MAX_WHOLE_BYTES => self.mode = Mode::Fragments,
+                bytes => limit = bytes.saturating_add(limit),
+            }
+        }
+        let mut options = WatchOptions::new().with_start_revision(self.next);
+        if self.key.is_none() {
+            options = options.with_all_keys();
+        }
+        if self.mode == Mode::Fragments {
+            // etcd never splits a value, and only its own request limit bounds the size of one.
+            (options, limit) = (options.with_fragment(), usize::MAX);
+        }
+        let client = if self.is_batched {
+            batching::connect_local(&self.connector).await?
+        } else {
+            Box::pin(self.connector.local()).await?
+        };
+        let mut watches = client.watch_client().max_decoding_message_size(limit);
+        let watching = watches.watch(self.key.clone().unwrap_or_default(), Some(options));
+        let stream = call(CALL, CALL_TIMEOUT, watching).await?;
+        Ok(Watch {
+            request: self,
+            connection: Connection::Open(Box::new(stream)),
+        })
+    }
+}
+
+#[derive(Debug)]
+enum Connection {
+    Open(Box<WatchStream>),
+    /// After a change of the mode.
+    Closed,
+    /// A task opens the watch, so that the work survives a cancelled [`Watch::message`]. Counting the keys of a large
+    /// database may take longer than the interval of the caller's timers, and would then begin again for ever.
+    Opening(AbortOnDropHandle<Result<Watch, EtcdError>>),
+}
+
+/// A watch of this steward's own member. A response may end within a revision: it is then marked as a fragment.
+#[derive(Debug)]
+pub struct Watch {
+    request: Request,
+    connection: Connection,
 }
 
 impl Watch {
     /// Watches all keys from revision `start` on.
     pub async fn all_keys(connector: &Connector, start: i64) -> Result<Self, EtcdError> {
-        Self::new(connector, None, start).opened().await
+        Request::all_keys(connector, start).open().await
     }
 
     /// As [`Self::all_keys`], for a watch that lasts. It takes less CPU time, and each event comes a few milliseconds later.
     pub async fn batched(connector: &Connector, start: i64) -> Result<Self, EtcdError> {
-        let watch = Self {
+        let request = Request {
             is_batched: true,
-            ..Self::new(connector, None, start)
+            ..Request::all_keys(connector, start)
         };
-        watch.opened().await
+        request.open().await
     }
 
-    fn new(connector: &Connector, key: Option<Vec<u8>>, start: i64) -> Self {
-        Self {
-            connector: connector.clone(),
-            key,
-            next: start,
-            mode: Mode::Whole,
-            is_batched: false,
-            stream: None,
-        }
-    }
-
-    async fn opened(mut self) -> Result<Self, EtcdError> {
-        self.open().await?;
-        Ok(self)
-    }
-
-    /// The next response; `None` if etcd has closed the connection. Cancel safe.
+    /// The next response; `None` if the connection was closed. Cancel safe.
     pub async fn message(&mut self) -> Result<Option<WatchResponse>, EtcdError> {
         loop {
-            let Some(stream) = &mut self.stream else {
-                self.open().await?;
-                continue;
-            };
-            match (stream.message().await, self.mode) {
-                (Ok(response), _) => return Ok(response.inspect(|response| self.advance(response))),
-                (Err(error), Mode::Whole) if is_too_large(&error) => self.switch_to(Mode::MassDeletion),
-                (Err(error), Mode::MassDeletion) if is_too_large(&error) => self.switch_to(Mode::Fragments),
-                (Err(error), _) => {
-                    let source = Box::new(error);
-                    return Err(EtcdError::Call { call: CALL, source });
+            match &mut self.connection {
+                Connection::Open(stream) => match stream.message().await {
+                    Ok(response) => return Ok(response.inspect(|response| self.advance(response))),
+                    Err(error) => self.fall_back(error)?,
+                },
+                Connection::Closed => {
+                    let opening = tokio::spawn(self.request.clone().open().in_current_span());
+                    self.connection = Connection::Opening(AbortOnDropHandle::new(opening));
+                }
+                Connection::Opening(task) => {
+                    let joined = task.await;
+                    self.connection = Connection::Closed;
+                    match joined {
+                        Ok(opened) => *self = opened?,
+                        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+                        // The runtime shuts down.
+                        Err(_) => return Ok(None),
+                    }
                 }
             }
         }
@@ -121,48 +174,33 @@ impl Watch {
         let Some(last) = last.filter(|_| !response.fragment) else {
             return;
         };
-        self.next = last.mod_revision + 1;
+        self.request.next = last.mod_revision + 1;
         let has_caught_up = response
             .header
             .as_ref()
-            .is_some_and(|header| header.revision < self.next);
-        if self.mode == Mode::MassDeletion || (self.mode == Mode::Fragments && has_caught_up) {
+            .is_some_and(|header| header.revision < self.request.next);
+        let mode = self.request.mode;
+        if mode == Mode::MassDeletion || (mode == Mode::Fragments && has_caught_up) {
             self.switch_to(Mode::Whole);
         }
     }
 
-    fn switch_to(&mut self, mode: Mode) {
-        (self.mode, self.stream) = (mode, None);
-    }
-
-    /// Connects anew, since the token of an earlier connection may have expired.
-    async fn open(&mut self) -> Result<(), EtcdError> {
-        let mut limit = MAX_WHOLE_BYTES;
-        if self.mode == Mode::MassDeletion {
-            // If the keys can't be counted, the watch falls back to fragments, which are slower but lose nothing.
-            let deleted = Box::pin(keys_lost_since(&self.connector, self.next - 1)).await;
-            match deleted.unwrap_or(0).saturating_mul(BYTES_PER_DELETED_KEY) {
-                bytes if bytes < MAX_WHOLE_BYTES => self.mode = Mode::Fragments,
-                bytes => limit = bytes.saturating_add(limit),
+    /// Changes to the next mode if a response was too large for this one. Any other error is returned.
+    fn fall_back(&mut self, error: etcd_client::Error) -> Result<(), EtcdError> {
+        match self.request.mode {
+            Mode::Whole if is_too_large(&error) => self.switch_to(Mode::MassDeletion),
+            Mode::MassDeletion if is_too_large(&error) => self.switch_to(Mode::Fragments),
+            _ => {
+                let source = Box::new(error);
+                return Err(EtcdError::Call { call: CALL, source });
             }
         }
-        let mut options = WatchOptions::new().with_start_revision(self.next);
-        if self.key.is_none() {
-            options = options.with_all_keys();
-        }
-        if self.mode == Mode::Fragments {
-            // etcd never splits a value, and only its own request limit bounds the size of one.
-            (options, limit) = (options.with_fragment(), usize::MAX);
-        }
-        let client = if self.is_batched {
-            batching::connect_local(&self.connector).await?
-        } else {
-            Box::pin(self.connector.local()).await?
-        };
-        let mut watches = client.watch_client().max_decoding_message_size(limit);
-        let watching = watches.watch(self.key.clone().unwrap_or_default(), Some(options));
-        self.stream = Some(call(CALL, CALL_TIMEOUT, watching).await?);
         Ok(())
+    }
+
+    fn switch_to(&mut self, mode: Mode) {
+        self.request.mode = mode;
+        self.connection = Connection::Closed;
     }
 }
 
@@ -182,11 +220,11 @@ fn is_too_large(error: &etcd_client::Error) -> bool {
 /// every release, so `false` proves nothing.
 pub async fn has_deletion(connector: &Connector, key: Vec<u8>, revision: i64) -> Result<bool, EtcdError> {
     let is_at_revision = |event: &PbEvent| event.kv.as_ref().is_some_and(|kv| kv.mod_revision == revision);
-    let events = Watch::new(connector, Some(key), revision)
-        .opened()
-        .await?
-        .past_events()
-        .await?;
+    let request = Request {
+        key: Some(key),
+        ..Request::all_keys(connector, revision)
+    };
+    let events = request.open().await?.past_events().await?;
     Ok(events
         .iter()
         .any(|event| is_delete(event) && is_at_revision(event)))
