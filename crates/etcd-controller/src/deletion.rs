@@ -29,7 +29,7 @@ use api::{
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{
     Api, Client, Resource as _, ResourceExt as _,
-    api::{DeleteParams, ListParams},
+    api::{DeleteParams, ListParams, PropagationPolicy},
     runtime::controller::Action,
 };
 use operator::{RequestError, children, finalizers, reconcile::Guarded, request_error};
@@ -86,7 +86,8 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
                 return Ok(Action::requeue(pause));
             }
             report(ctx, etcd, &ReconcileOutcome::Deleting, &Diagnosis::default()).await;
-            delete_stateful_set(ctx.client(), &set).await?;
+            // In the foreground, the StatefulSet exists until its pods are gone.
+            children::delete_with(ctx.client(), &*set, PropagationPolicy::Foreground).await?;
             sleep(CACHE_DELAY).await;
         } else if time_since_deletion(etcd) >= RECHECK_AFTER {
             // The pods take unusually long to terminate, so report why.
@@ -231,15 +232,4 @@ async fn delete_etcd_members(client: &Client, etcd: &Etcd) -> Result<(), Request
     info!("deleting the EtcdMembers");
     let deleted = api.delete_collection(&DeleteParams::background(), &of_etcd).await;
     deleted.map(drop).map_err(request_error("delete the EtcdMembers"))
-}
-
-/// Deletes in the foreground: the StatefulSet exists until its pods are gone.
-async fn delete_stateful_set(client: &Client, set: &Guarded<StatefulSet>) -> Result<(), RequestError> {
-    let namespace = set.namespace_any();
-    let api = Api::<StatefulSet>::namespaced(client.clone(), &namespace);
-    match api.delete(&set.name_any(), &DeleteParams::foreground()).await {
-        Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.is_not_found() => Ok(()),
-        Err(error) => Err(request_error("delete the StatefulSet")(error)),
-    }
 }

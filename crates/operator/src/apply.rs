@@ -9,6 +9,8 @@
 //!   longer wanted would stay, because the object still contains all the others.
 //! - The cache isn't known to lag behind this applier's last write. Otherwise a stale read could hide a difference.
 //!
+//! An object without a controller is only adopted for an owner that the API server still has, and isn't deleting.
+//!
 //! # Example
 //!
 //! A ConfigMap has content A at resource version 7. An edit of the Etcd has B applied, which makes version 8, and is
@@ -23,14 +25,16 @@ pub use api::labels::annotation::APPLIED_HASH;
 use api::{Namespaced, quantity};
 use kube::{
     Api, Client, Resource, ResourceExt as _,
-    api::{ObjectMeta, Patch, PatchParams},
+    api::{ApiResource, DynamicObject, GroupVersionKind, ObjectMeta, Patch, PatchParams},
     core::NamespaceResourceScope,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
+use tracing::warn;
 
 use self::recent_writes::{CacheState, RecentWrites};
+use crate::children::{controller_of, is_controlled_by};
 
 /// No object has this resource version: etcd begins with revision 1, and its first write makes revision 2.
 pub const VERSION_OF_NONE: &str = "1";
@@ -52,6 +56,9 @@ pub enum ApplyError {
         name: String,
         source: Box<kube::Error>,
     },
+    /// The reconcile has begun with a stale owner.
+    #[error("{kind} {name} isn't adopted, because its owner has been deleted")]
+    OwnerDeleted { kind: String, name: String },
 }
 
 impl ApplyError {
@@ -81,6 +88,7 @@ impl ApplyError {
     pub fn is_rejection(&self) -> bool {
         match self {
             Self::Encode { .. } => true,
+            Self::OwnerDeleted { .. } => false,
             Self::Request { source, .. } => {
                 matches!(source.as_ref(), kube::Error::Api(status) if matches!(status.code, 400 | 403 | 422))
             }
@@ -132,8 +140,12 @@ impl Applier {
     pub async fn is_stale<K: Applicable>(&self, cached: &K) -> bool {
         if self.writes.compare(cached) == CacheState::Overdue {
             let api = Api::<K>::namespaced(self.client.clone(), &cached.namespace_any());
-            if let Ok(stored) = api.get(&cached.name_any()).await {
-                self.writes.record(&stored);
+            let (kind, name) = (K::kind(&()), cached.name_any());
+            match api.get(&name).await {
+                Ok(stored) => self.writes.record(&stored),
+                Err(error) => {
+                    warn!(%kind, name, %error, "the cache lacks a write, and the object can't be read");
+                }
             }
         }
         self.has_replaced(cached)
@@ -169,6 +181,9 @@ impl Applier {
         {
             return Ok(Change::None);
         }
+        if live.is_some_and(|live| controller_of(live).is_none()) {
+            self.check_adoption(wanted).await?;
+        }
         let stored = self.patch(wanted, &patch).await;
         let version = stored
             .map_err(|source| ApplyError::request(wanted, source))?
@@ -180,6 +195,31 @@ impl Applier {
             Some(live) if version.is_some() && live.resource_version() == version => Change::None,
             Some(_) => Change::Updated,
         })
+    }
+
+    /// Reads the controller of `wanted` from the API server, and fails if it is deleted.
+    ///
+    /// After a deletion with `--cascade=orphan`, the caches race: a child may show that it was released before its
+    /// owner shows the deletion. If the child were adopted again, it would be deleted with the owner after all.
+    async fn check_adoption<K: Applicable>(&self, wanted: &K) -> Result<(), ApplyError> {
+        let Some(owner) = controller_of(wanted) else {
+            return Ok(());
+        };
+        let resource = ApiResource::from_gvk(&GroupVersionKind::from(owner.clone()));
+        let api =
+            Api::<DynamicObject>::namespaced_with(self.client.clone(), &wanted.namespace_any(), &resource);
+        let stored = api.get_metadata_opt(&owner.name).await;
+        match stored.map_err(|source| ApplyError::request(wanted, source))? {
+            Some(stored)
+                if is_controlled_by(wanted, &stored) && stored.metadata.deletion_timestamp.is_none() =>
+            {
+                Ok(())
+            }
+            _ => Err(ApplyError::OwnerDeleted {
+                kind: K::kind(&()).into_owned(),
+                name: wanted.name_any(),
+            }),
+        }
     }
 
     async fn patch<K: Applicable>(&self, object: &K, patch: &Value) -> kube::Result<K> {

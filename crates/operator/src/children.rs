@@ -7,7 +7,7 @@ use api::Namespaced;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{
     Api, Client, Resource, ResourceExt as _,
-    api::{DeleteParams, PostParams, Preconditions},
+    api::{DeleteParams, PostParams, Preconditions, PropagationPolicy},
     core::NamespaceResourceScope,
 };
 use serde::de::DeserializeOwned;
@@ -60,6 +60,18 @@ pub async fn delete<K>(client: &Client, object: &K) -> Result<Deletion, RequestE
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + DeserializeOwned + Clone + Debug,
 {
+    delete_with(client, object, PropagationPolicy::Background).await
+}
+
+/// As [`delete`]. The policy decides what happens to the objects that this one controls.
+pub async fn delete_with<K>(
+    client: &Client,
+    object: &K,
+    policy: PropagationPolicy,
+) -> Result<Deletion, RequestError>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + DeserializeOwned + Clone + Debug,
+{
     let api = Api::<K>::namespaced(client.clone(), &object.namespace_any());
     let (kind, name) = (K::kind(&()), object.name_any());
     let params = DeleteParams {
@@ -67,7 +79,8 @@ where
             uid: object.uid(),
             resource_version: None,
         }),
-        ..DeleteParams::background()
+        propagation_policy: Some(policy),
+        ..DeleteParams::default()
     };
     info!(%kind, name, "deleting");
     match api.delete(&name, &params).await {

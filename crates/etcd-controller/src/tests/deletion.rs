@@ -71,3 +71,28 @@ async fn a_deletion_that_orphans_keeps_all_children() {
         assert!(!finalizers.contains(&labels::finalizer::DRUID.to_owned()));
     }
 }
+
+#[tokio::test]
+async fn a_stale_etcd_does_not_adopt_the_children_that_its_deletion_has_released() {
+    for is_gone in [false, true] {
+        let server = Server::new();
+        server.put::<Etcd>(etcd("main", 1));
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        let stale: Etcd = server.get("main").unwrap();
+
+        server.patch::<StatefulSet>("main", &json!({"metadata": {"ownerReferences": []}}));
+        if is_gone {
+            server.remove::<Etcd>("main");
+        } else {
+            server.patch::<Etcd>(
+                "main",
+                &json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}),
+            );
+        }
+        let result = reconcile_as(&server, stale, Config::default()).await;
+
+        let set: StatefulSet = server.get("main").unwrap();
+        assert_eq!(set.owner_references(), [], "{result:?}");
+        assert!(result.is_err());
+    }
+}
