@@ -27,6 +27,7 @@ use std::{
     fs::{self, File},
     io, iter,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use api::conditions::member as condition;
@@ -34,6 +35,8 @@ use etcd_launcher::files;
 use etcd_storage::safe_path::SafePath;
 use jiff::Timestamp;
 use nix::sys::statvfs::statvfs;
+use service::Backoff;
+use tokio::time::sleep;
 use tracing::{info, warn};
 
 /// Size limit in bytes of the marker file, which contains a file name.
@@ -94,6 +97,16 @@ impl VolumeError {
     }
 }
 
+/// Repeats a write until it succeeds. It is for records on which the next start relies, and which etcd doesn't wait
+/// for: a disk that is full for a moment must not lose them.
+pub(crate) async fn write_eventually(purpose: &str, mut write: impl FnMut() -> Result<(), VolumeError>) {
+    let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
+    while let Err(error) = write() {
+        warn!(%error, "failed to {purpose}, trying again");
+        sleep(backoff.next_wait()).await;
+    }
+}
+
 /// Moves the data directory aside as `<name>.aside-<seconds>`, unless it is empty. Deletes all earlier copies except
 /// the protected one.
 pub fn move_aside(data_dir: &Path) -> Result<(), VolumeError> {
@@ -132,6 +145,9 @@ pub fn replace(data_dir: &Path, new: &Path) -> Result<(), VolumeError> {
 }
 
 /// Completes an interrupted [`replace`] if the old data has left its place, and rolls it back otherwise. Idempotent.
+///
+/// Older copies stay until data is moved aside again, or a restore needs the room. Their names don't tell which one the
+/// swap has made: the clock may have been set back, and a free name is used again.
 pub fn settle_swap(data_dir: &Path) -> Result<(), VolumeError> {
     let incoming = incoming_path(data_dir);
     let is_interrupted = SafePath::in_trusted_parent(&incoming).exists();

@@ -2,14 +2,15 @@
 //! memory for the other members' stewards. The bootstrap relies on both to tell this Etcd's data from another
 //! cluster's.
 
+use std::future::pending;
+
 use bootstrap_decision::facts::{VolumeContents, recorded_lineage};
 use snapstore::lineage::Lineage;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use super::context::MemberContext;
-use crate::volume::VolumeError;
+use crate::volume::{VolumeError, write_eventually};
 
 /// Runs until `shutdown`. `alive` tells whether etcd answers.
 pub async fn keep_cluster_recorded(
@@ -17,27 +18,33 @@ pub async fn keep_cluster_recorded(
     mut alive: watch::Receiver<bool>,
     shutdown: CancellationToken,
 ) {
-    let record = async {
-        loop {
-            if *alive.borrow_and_update() {
-                let cluster = context.status.read(|status| status.cluster_id.clone());
-                let cluster = cluster.unwrap_or_default();
-                context
-                    .volume_contents
-                    .set(VolumeContents::Running(cluster.clone()));
-                if let Err(error) = record_cluster(&context, &cluster, &[]) {
-                    warn!(%error, "failed to record the cluster on the volume");
-                }
-            }
-            if alive.changed().await.is_err() {
-                return;
-            }
+    loop {
+        let is_alive = *alive.borrow_and_update();
+        let record = async {
+            record_running_cluster(&context).await;
+            pending::<()>().await;
+        };
+        // Attempts end when etcd stops, because a restore may then record another cluster.
+        tokio::select! {
+            biased;
+            () = shutdown.cancelled() => return,
+            changed = alive.changed() => if changed.is_err() { return },
+            () = record, if is_alive => {}
         }
-    };
-    tokio::select! {
-        () = record => {}
-        () = shutdown.cancelled() => {}
     }
+}
+
+async fn record_running_cluster(context: &MemberContext) {
+    let cluster = || {
+        context
+            .status
+            .read(|status| status.cluster_id.clone().unwrap_or_default())
+    };
+    context.volume_contents.set(VolumeContents::Running(cluster()));
+    write_eventually("record the cluster on the volume", || {
+        record_cluster(context, &cluster(), &[])
+    })
+    .await;
 }
 
 /// Records `cluster` on the volume. Its lineage is merged from the volume, the status and `known`, and written to both

@@ -80,17 +80,18 @@ impl Promotion {
                     self.wait_for_confirmation().await;
                     was_learner = false;
                 }
-                if let Err(error) = volume::remove_marker(&self.context.data_dir) {
-                    warn!(%error, "failed to end the protection of the data that was moved aside");
-                }
-                self.remove_learner_annotation().await;
+                let end_protection = volume::write_eventually("end the protection of the old data", || {
+                    volume::remove_marker(&self.context.data_dir)
+                });
+                tokio::join!(end_protection, self.remove_learner_annotation());
                 pending::<()>().await;
             };
             // etcd may be started again with other data.
             let starts_over = |status: &EtcdMemberStatus| status.role.is_none() || is_learner(status);
             tokio::select! {
-                () = complete => {}
+                biased;
                 changed = changes.wait_for(starts_over) => if changed.is_err() { return },
+                () = complete => {}
             }
         }
     }
