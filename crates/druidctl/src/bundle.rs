@@ -126,7 +126,7 @@ impl Bundle {
         tasks.retain(|task| task.spec.etcd_name.as_ref() == Some(&target.name));
         let status = screen::details(
             &Page::default(),
-            &Report::new(&target.etcd, &members, Some(&tasks)),
+            &Report::new(&target.etcd, &members, Some(&tasks), now),
             true,
             now,
         );

@@ -131,7 +131,12 @@ pub(crate) struct Member {
 
 impl Report {
     /// `members` and `tasks` may contain those of other Etcds too. `tasks` is `None` if they couldn't be listed.
-    pub(crate) fn new(etcd: &Etcd, members: &[EtcdMember], tasks: Option<&[EtcdOpsTask]>) -> Self {
+    pub(crate) fn new(
+        etcd: &Etcd,
+        members: &[EtcdMember],
+        tasks: Option<&[EtcdOpsTask]>,
+        now: Timestamp,
+    ) -> Self {
         let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
         let members: Vec<_> = members
             .iter()
@@ -179,7 +184,7 @@ impl Report {
             backups_current: !asleep
                 && quorate == ConditionStatus::True
                 && are_backups_current(etcd, &members),
-            planned_change: PlannedChange::of(etcd, &members, &open),
+            planned_change: PlannedChange::of(etcd, &members, &open, now),
             problems,
             warnings: problems::warnings(etcd, &members),
             quota_expected_time: quota_expected(&members, &rows).filter(|_| !asleep),

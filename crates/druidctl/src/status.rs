@@ -141,10 +141,11 @@ async fn reports_of(scope: &Scope, name: Option<&str>, targets: &[Target]) -> Re
             .or_default()
             .push(record);
     }
+    let now = Timestamp::now();
     let report = |target: &Target| {
         let own = members.remove(&(target.etcd.namespace(), Some(target.name.clone())));
         // Roles for earlier releases needn't allow listing tasks and users.
-        Report::new(&target.etcd, &own.unwrap_or_default(), tasks.as_deref().ok())
+        Report::new(&target.etcd, &own.unwrap_or_default(), tasks.as_deref().ok(), now)
             .with_users(&target.etcd, users.as_deref().unwrap_or_default())
             .qualified(&scope.invocation)
     };

@@ -24,6 +24,7 @@ pub(crate) fn report_of(cluster: &Value) -> Report {
         &from_value(cluster["etcd"].clone()).unwrap(),
         &members,
         Some(&tasks),
+        now(),
     )
 }
 

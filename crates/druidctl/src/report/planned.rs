@@ -1,14 +1,15 @@
 //! Tells a change that somebody has asked for from a fault. Both take members down, and make conditions false. Pure.
 
 use api::{
-    conditions::{all_members_updated, member, ready, shared},
+    conditions::{all_members_updated, member, member_summary, ready, shared},
     takeover::taken_over,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberSummary, EtcdOpsTask, LastOperationState, MemberStatus,
         MembershipChange, TaskState, find_condition,
     },
 };
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use serde::Serialize;
 
@@ -19,6 +20,8 @@ use crate::{
 
 /// A member that goes down this close to the announced replacement of its pod goes down because of that.
 const ANNOUNCEMENT_VALIDITY: SignedDuration = SignedDuration::from_mins(2);
+/// How long the status of an Etcd may lag behind an edit or a restart. What lasts longer is a fault.
+const MAX_STATUS_LAG: SignedDuration = SignedDuration::from_mins(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) enum PlannedChange {
@@ -35,7 +38,12 @@ pub(crate) enum PlannedChange {
 
 impl PlannedChange {
     /// `tasks` are those of this Etcd.
-    pub(super) fn of(etcd: &Etcd, members: &[&EtcdMember], tasks: &[&EtcdOpsTask]) -> Option<Self> {
+    pub(super) fn of(
+        etcd: &Etcd,
+        members: &[&EtcdMember],
+        tasks: &[&EtcdOpsTask],
+        now: Timestamp,
+    ) -> Option<Self> {
         let status = etcd.status.as_ref()?;
         let reason = |type_| {
             etcd.condition(type_)
@@ -72,6 +80,18 @@ impl PlannedChange {
             }
             _ => {}
         }
+        let updated = etcd.condition(all_members_updated::TYPE);
+        let just_changed = updated.filter(|updated| is_recent(updated.last_transition_time.as_ref(), now));
+        // The custodian may report an edit before the etcd-controller has finished its first reconcile of it.
+        let is_outdated = (is_observed || is_processing || just_changed.is_some())
+            && reason(all_members_updated::TYPE) == all_members_updated::NOT_ALL_UPDATED;
+        let was_updating = is_outdated || just_changed.is_some_and(Condition::is_true);
+        let cause = |summary: &EtcdMemberSummary| {
+            let has_restarted = was_updating && serves_again(summary, members, now);
+            Self::of_member(summary, members)
+                .or_else(|| Self::of_latecomer(summary, etcd))
+                .or_else(|| has_restarted.then_some(Self::Updating))
+        };
         let down = || summaries(etcd).filter(|summary| summary.status != MemberStatus::Ready);
         // The planned stop of the leader, or of one of two voters, leaves the others without a leader.
         let has_planned_stop = down().any(|summary| Self::of_member(summary, members).is_some());
@@ -83,15 +103,13 @@ impl PlannedChange {
                     && lacks_leader(&summary.reason)
                     && Self::of_member(summary, members).is_none())
             })
-            .map(|summary| Self::of_member(summary, members).or_else(|| Self::of_latecomer(summary, etcd)))
+            .map(cause)
             .collect::<Option<_>>()?;
         // Members join and leave for their new volumes too, and an only one gets a spare member.
         if etcd.membership_change() == Some(MembershipChange::Volumes) {
             return Some(Self::Updating);
         }
         let is_resized = is_processing && status.replicas.is_some_and(|pods| pods != etcd.spec.replicas);
-        let is_outdated = (is_observed || is_processing)
-            && reason(all_members_updated::TYPE) == all_members_updated::NOT_ALL_UPDATED;
         let between_members = [
             is_resized.then_some(Self::Scaling),
             (is_outdated || has_unseen_edit(etcd)).then_some(Self::Updating),
@@ -192,4 +210,24 @@ impl PlannedChange {
             Self::Updating => "the members are updated, one at a time",
         }
     }
+}
+
+/// Whether a member that has just gone down already reports that it serves. Its steward withdraws the announcement of a
+/// restart at that moment, before the custodian and the kubelet's probe have caught up.
+fn serves_again(summary: &EtcdMemberSummary, members: &[&EtcdMember], now: Timestamp) -> bool {
+    const OF_RESTART: [&str; 3] = [
+        member::NOT_SERVING,
+        member::NO_LEADER,
+        member_summary::CONTAINERS_NOT_READY,
+    ];
+    let record = members.iter().find(|record| record.name_any() == summary.name);
+    let reported =
+        record.and_then(|record| find_condition(&record.status.as_ref()?.conditions, member::READY));
+    reported.is_some_and(Condition::is_true)
+        && OF_RESTART.contains(&summary.reason.as_str())
+        && is_recent(summary.last_transition_time.as_ref(), now)
+}
+
+fn is_recent(time: Option<&Time>, now: Timestamp) -> bool {
+    time.is_some_and(|time| now.duration_since(time.0).abs() < MAX_STATUS_LAG)
 }

@@ -74,13 +74,13 @@ fn now() -> Timestamp {
 fn shows_the_version_that_the_members_change_to() {
     let mut updating = healthy();
     updating.status.as_mut().unwrap().target_version = Some("3.7.1".to_owned());
-    let report = Report::new(&updating, &members(), None);
+    let report = Report::new(&updating, &members(), None, now());
     assert!(table(&[report], false, now()).contains("  3.6.6→3.7.1  "));
 }
 
 #[test]
 fn shows_a_healthy_etcd_in_columns() {
-    let report = Report::new(&healthy(), &members(), None);
+    let report = Report::new(&healthy(), &members(), None, now());
     assert!(report.healthy);
     assert_eq!(
         table(std::slice::from_ref(&report), false, now()),
@@ -130,7 +130,7 @@ fn judges_health_by_conditions() {
         (0, with(condition("Ready", "False", "NotChecked")), true, ""),
     ];
     for (replicas, status, healthy, attention) in rows {
-        let report = Report::new(&etcd(replicas, &status), &[], None);
+        let report = Report::new(&etcd(replicas, &status), &[], None, now());
         assert_eq!(
             (report.healthy, screen::attention(&report, false).as_str()),
             (healthy, attention),
@@ -185,7 +185,7 @@ fn a_dead_node_is_named_and_its_member_does_not_lead() {
 #[test]
 fn an_alarm_is_a_problem() {
     let full = [member("main-0", "main", &json!({"alarms": ["NOSPACE"]}))];
-    let report = Report::new(&healthy(), &full, None);
+    let report = Report::new(&healthy(), &full, None, now());
     assert!(!report.healthy);
     assert_eq!(screen::attention(&report, false), "Alarm (NOSPACE)");
 }
@@ -198,7 +198,7 @@ fn details_contain_members_and_messages() {
     );
     let text = details(
         &Page::default(),
-        &Report::new(&unhealthy, &members(), None),
+        &Report::new(&unhealthy, &members(), None, now()),
         false,
         now(),
     )
@@ -217,7 +217,7 @@ fn details_contain_members_and_messages() {
 /// Programs rely on the names.
 #[test]
 fn the_json_output_keeps_its_fields() {
-    let report = serde_json::to_value(Report::new(&healthy(), &members()[..1], None)).unwrap();
+    let report = serde_json::to_value(Report::new(&healthy(), &members()[..1], None, now())).unwrap();
     assert_eq!(
         report,
         json!({

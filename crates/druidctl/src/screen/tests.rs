@@ -275,6 +275,46 @@ fn a_planned_change_is_no_fault() {
     }
 }
 
+const JUST_NOW: &str = "2026-01-01T11:59:55Z";
+const LONG_AGO: &str = "2026-01-01T11:55:00Z";
+
+fn all_updated(status: &str, reason: &str, since: &str) -> Value {
+    json!({"type": "AllMembersUpdated", "status": status, "reason": reason, "lastTransitionTime": since})
+}
+
+#[test]
+fn an_edit_that_is_not_reconciled_is_a_fault_only_if_that_lasts() {
+    for (since, expected) in [(JUST_NOW, "Updating"), (LONG_AGO, "Degraded")] {
+        let mut cluster = with(healthy(), "/etcd/metadata/generation", json!(2));
+        let status = &mut cluster["etcd"]["status"];
+        status["observedGeneration"] = json!(1);
+        status["conditions"][1] = all_updated("False", "NotAllMembersUpdated", since);
+        assert_eq!(report_of(&cluster).health().as_str(), expected);
+    }
+}
+
+#[test]
+fn a_status_that_lags_behind_a_restart_is_no_fault() {
+    let updating = all_updated("False", "NotAllMembersUpdated", LONG_AGO);
+    let just_updated = all_updated("True", "AllMembersUpdated", JUST_NOW);
+    let idle = all_updated("True", "AllMembersUpdated", LONG_AGO);
+    for (condition, reason, down_since, reports_ready, expected) in [
+        (&updating, "NotServing", JUST_NOW, "True", "Updating"),
+        (&just_updated, "ContainersNotReady", JUST_NOW, "True", "Updating"),
+        (&updating, "NotServing", JUST_NOW, "False", "Degraded"),
+        (&updating, "PodMissing", JUST_NOW, "True", "Degraded"),
+        (&updating, "ContainersNotReady", LONG_AGO, "True", "Degraded"),
+        (&idle, "ContainersNotReady", JUST_NOW, "True", "Degraded"),
+    ] {
+        let mut cluster = with_members_down(&[reason]);
+        cluster["members"][2]["status"]["conditions"] = json!([{"type": "Ready", "status": reports_ready}]);
+        let status = &mut cluster["etcd"]["status"];
+        status["members"][2]["lastTransitionTime"] = json!(down_since);
+        status["conditions"][1] = json!(condition);
+        assert_eq!(report_of(&cluster).health().as_str(), expected, "{cluster}");
+    }
+}
+
 #[test]
 fn a_planned_change_hides_no_fault() {
     let status = |path: &str, value| with(rollout(), &format!("/etcd/status/{path}"), value);
