@@ -26,7 +26,7 @@ use api::{
 use jiff::Timestamp;
 
 use crate::{
-    cluster::ObservedCluster,
+    cluster::{ObservedCluster, ObservedMember},
     member::saturating_add,
     ready::is_stopping,
     transitions::{self, Transition, event},
@@ -181,9 +181,9 @@ impl Change<'_> {
         if is_starting || is_stopping(self.cluster) || self.cluster.etcd.recovery().is_some() {
             return Some(TRANSFER_TIMEOUT);
         }
-        let mut observed = self.cluster.members.iter();
-        let record = observed.find(|observed| observed.name == member.name)?;
-        let record = record.etcd_member.as_ref()?.0.as_ref().ok()?;
+        let mut members = self.cluster.members.iter();
+        let observed = members.find(|observed| observed.name == member.name)?;
+        let record = observed.etcd_member.as_ref()?.0.as_ref().ok()?;
         let orders = record.orders();
         let restart = record
             .status
@@ -192,6 +192,7 @@ impl Change<'_> {
             .filter(|restart| restart.is_true());
         let transfers_data = orders.joins_as_learner
             || orders.leaves
+            || self.is_volume_replaced(observed, at)
             || orders.recovery != RecoveryOrder::None
             || restart.is_some_and(|restart| restart.reason == member_condition::DRAINED);
         if transfers_data {
@@ -199,6 +200,22 @@ impl Change<'_> {
         }
         let is_replaced = orders.pod_replaced_at.is_some_and(|time| is_close(time, at));
         (is_replaced || restart.is_some()).then_some(RESTART_TIMEOUT)
+    }
+
+    /// Whether the member has stopped at the time `at` to get a new volume, which the others can fill.
+    ///
+    /// Users of `druidctl replace` may lack the right to write a member's record, so the deletion of the claim is the
+    /// announcement. A claim that was deleted long before its pod is an accident, and so is one without a quorum.
+    fn is_volume_replaced(self, member: &ObservedMember, at: Timestamp) -> bool {
+        let Some(claim) = &member.claim else {
+            return false;
+        };
+        let deleted = claim.metadata.deletion_timestamp.as_ref();
+        // A custodian that has restarted meanwhile finds only the new claim.
+        let created = claim.metadata.creation_timestamp.as_ref();
+        let replaced = deleted.or_else(|| created.filter(|created| created.0 >= at));
+        let has_quorum = find_condition(&self.after.conditions, ready::TYPE).is_some_and(Condition::is_true);
+        has_quorum && replaced.is_some_and(|time| is_close(time.0, at))
     }
 
     /// Whether the members get a new template or configuration, or have just got it.

@@ -68,7 +68,7 @@ sections:
     meaning: A database is about to leave its volume no room for a defragmentation or a restore. The message has the size that the quota needs.
   - reasons: [MemberNotReady]
     with: Normal, Warning
-    meaning: An existing member doesn't serve. If Druid has announced the stop, the Event is Normal. A Warning follows when a fault is found, or after 5 minutes, or after 30 if a database is copied or rewritten.
+    meaning: An existing member doesn't serve. If Druid has announced the stop, the Event is Normal. So it is if the member's claim was deleted with its pod, as by `druidctl replace`, and the others have a quorum. A Warning follows when a fault is found, or after 5 minutes, or after 30 if a database is copied or rewritten.
     next: After a Warning, run `druidctl status NAME`.
   - reasons: [QuorumLost, BackupFailed]
     with: Normal, Warning
@@ -148,8 +148,8 @@ sections:
     with: Normal, Warning
     meaning: The newest backups belong to another cluster, or have data that this cluster no longer has. They aren't continued, and a full snapshot begins a new chain. It is Normal after a rewind or a recovery.
   - reasons: [HistoryUnproven]
-    with: Warning
-    meaning: "The newest backups may belong to another cluster: they have no manifest, like those of etcd-backup-restore, or etcd has compacted their last revision, or the store only lists their full snapshot. They aren't continued, and a full snapshot begins a new chain."
+    with: Normal, Warning
+    meaning: "The newest backups may belong to another cluster: they have no manifest, like those of etcd-backup-restore, or etcd has compacted their last revision, or the store only lists their full snapshot. They aren't continued, and a full snapshot begins a new chain. The Event is Normal if this cluster has replaced theirs, or if signing was switched on or off."
   - reasons: [PrefixShared]
     with: Warning
     meaning: Another cluster has started to store backups under the same prefix. This cluster was first and continues; the other one stops with `PrefixInUse`.

@@ -27,6 +27,7 @@ mod next_delta;
 mod offline;
 mod own_chain;
 mod schedule;
+mod signing_switch;
 mod status;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};

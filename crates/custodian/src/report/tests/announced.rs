@@ -56,6 +56,28 @@ fn an_announced_stop_becomes_a_warning_once_if_it_lasts() {
     assert!(warnings(&healthy, &states).concat().is_empty());
 }
 
+/// The first member's pod is gone, and its claim was deleted at this time.
+fn with_deleted_claim(replicas: i32, time: &str) -> TestCluster {
+    let cluster = TestCluster::new(replicas).set(0, POD, Value::Null);
+    cluster.set(0, "/claim/metadata/deletionTimestamp", json!(time))
+}
+
+#[test]
+fn the_replacement_of_a_volume_becomes_a_warning_only_if_it_lasts() {
+    let down = with_deleted_claim(3, &ago(1));
+    let found = warnings(&TestCluster::new(3), &[(0, &down), (1799, &down), (1800, &down)]);
+    assert_eq!(found, [&[][..], &[], &[event::MEMBER_NOT_READY]]);
+}
+
+#[test]
+fn the_loss_of_a_volume_is_a_warning_at_once() {
+    let only_copy = with_deleted_claim(1, &ago(1));
+    assert_eq!(warnings(&TestCluster::new(1), &[(0, &only_copy)]), [BOTH]);
+    let deleted_earlier = with_deleted_claim(3, &ago(600));
+    let found = warnings(&TestCluster::new(3), &[(0, &deleted_earlier)]);
+    assert_eq!(found, [[event::MEMBER_NOT_READY]]);
+}
+
 #[test]
 fn a_fault_ends_the_wait() {
     let (down, mut failing) = (replaced(3), replaced(3));

@@ -28,6 +28,7 @@ use service::error_chain;
 use snapstore::{Listing, SnapshotName, StoredSnapshot};
 use tracing::warn;
 
+use super::signing_switch;
 use crate::{
     backup::{
         chain::continuity::{self, Continuity},
@@ -128,7 +129,9 @@ async fn continuable_chain(
         ),
     };
     let note = format!("{why}; a full snapshot begins a new chain");
-    if is_of_replaced_cluster(context, full) {
+    let is_expected = is_of_replaced_cluster(context, full)
+        || (reason == HISTORY_UNPROVEN && Box::pin(signing_switch::has_ended_chain(context, full)).await);
+    if is_expected {
         context.report_expected(reason, &note).await;
     } else {
         context.report_warning(reason, &note).await;

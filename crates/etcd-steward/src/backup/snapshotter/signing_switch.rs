@@ -1,0 +1,111 @@
+//! Tells whether a chain can't be continued because the user has switched signing on or off.
+//!
+//! The evidence comes from the members' records. The store can't give it: there, a chain from before the switch looks
+//! like one that somebody has forged, or whose signatures were removed.
+
+use std::time::Duration;
+
+use api::{
+    backup_access::{BackupAccess, Mismatch},
+    v1alpha1::{ChainIdentity, MemberSnapshots},
+};
+use snapstore::StoredSnapshot;
+use tokio::time::timeout;
+
+use crate::backup::context::BackupContext;
+
+/// The records only decide the type of an Event, so backups don't wait long for the API server.
+const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether `full` begins the last chain that the members stored before signing was switched. False if that is unknown.
+pub(super) async fn has_ended_chain(context: &BackupContext, full: &StoredSnapshot) -> bool {
+    let mounts = &context.settings.mounts;
+    let Some(access) = mounts.primary() else {
+        return false;
+    };
+    let Some(records) = read_records(context).await else {
+        return false;
+    };
+    recorded_chain(&records, &full.name.to_string())
+        .is_some_and(|chain| is_switched(chain, &access, mounts.spec.signing.is_some()))
+}
+
+/// What the members have recorded as backup owners. `None` unless all records could be read.
+async fn read_records(context: &BackupContext) -> Option<Vec<MemberSnapshots>> {
+    let kubernetes = context.kubernetes.as_ref()?;
+    let statuses = timeout(RECORDS_TIMEOUT, kubernetes.member_statuses()).await;
+    let mut records = Vec::new();
+    for (_, status) in statuses.ok()? {
+        records.extend(status.ok()?.map(|status| status.snapshots));
+    }
+    Some(records)
+}
+
+/// The newest recorded chain, if it begins with the snapshot named `full`. The record of an earlier owner doesn't count,
+/// or it would excuse a store that has lost the later chains.
+fn recorded_chain<'a>(records: &'a [MemberSnapshots], full: &str) -> Option<&'a ChainIdentity> {
+    let (newest, chain) = records
+        .iter()
+        .filter_map(|record| record.last_full.as_ref().zip(record.chain.as_ref()))
+        .max_by_key(|(snapshot, _)| snapshot.timestamp.as_ref().map(|time| time.0))?;
+    (newest.name == full).then_some(chain)
+}
+
+fn is_switched(chain: &ChainIdentity, access: &BackupAccess, spec_has_signing: bool) -> bool {
+    match access.opens(chain) {
+        Err(Mismatch::NotSigned) => true,
+        // While signing is on, a missing key is a mistake.
+        Err(Mismatch::SigningKeyMissing(_)) => !spec_has_signing,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::v1alpha1::SignaturePolicy;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn access(signing_key: Option<&str>) -> BackupAccess {
+        let keys = signing_key.map(|key| json!([{"name": key, "fingerprint": key}]));
+        BackupAccess {
+            store: "backups".to_owned(),
+            address: None,
+            missing_secret: None,
+            keys: from_value(json!({"signing": keys})).unwrap(),
+            encrypts: false,
+            signatures: match signing_key {
+                Some(_) => SignaturePolicy::Required,
+                None => SignaturePolicy::IfPresent,
+            },
+        }
+    }
+
+    #[test]
+    fn neither_a_removed_signature_nor_a_lost_key_is_a_switch() {
+        for (before, now, expected) in [
+            (None, Some("a"), true),
+            (Some("a"), None, true),
+            (None, None, false),
+            (Some("a"), Some("a"), false),
+            (Some("a"), Some("b"), false),
+        ] {
+            let found = is_switched(&access(before).new_snapshot(), &access(now), now.is_some());
+            assert_eq!(found, expected, "{before:?} to {now:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_newest_recorded_chain_counts() {
+        let records = json!([
+            {"chain": {}, "lastFull": {"name": "newest", "timestamp": "2026-01-02T00:00:00Z"}},
+            {"chain": {}, "lastFull": {"name": "earlier", "timestamp": "2026-01-01T00:00:00Z"}},
+            {},
+        ]);
+        let records: Vec<MemberSnapshots> = from_value(records).unwrap();
+        for (full, expected) in [("newest", true), ("earlier", false), ("forged", false)] {
+            assert_eq!(recorded_chain(&records, full).is_some(), expected, "{full}");
+        }
+    }
+}
