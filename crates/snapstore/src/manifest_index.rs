@@ -87,11 +87,7 @@ impl ManifestIndex {
         mut snapshots: Vec<&StoredSnapshot>,
     ) -> Result<()> {
         let now = Timestamp::now();
-        snapshots.retain(|stored| {
-            let awaits_manifest =
-                stored.manifest.is_none() && now.duration_since(stored.stored_at()) < MANIFEST_TIMEOUT;
-            !awaits_manifest && !self.entries.contains_key(&stored.name)
-        });
+        snapshots.retain(|stored| self.needs_look_up(stored, now));
         for batch in snapshots.chunks(MAX_CONCURRENT_READS) {
             let reads: Vec<_> = batch.iter().map(|stored| Entry::read(store, stored)).collect();
             let entries = try_join_all(reads).await?;
@@ -100,6 +96,13 @@ impl ManifestIndex {
             }
         }
         Ok(())
+    }
+
+    /// Whether [`Self::look_up`] would add an entry for this snapshot.
+    pub fn needs_look_up(&self, stored: &StoredSnapshot, now: Timestamp) -> bool {
+        let awaits_manifest =
+            stored.manifest.is_none() && now.duration_since(stored.stored_at()) < MANIFEST_TIMEOUT;
+        !awaits_manifest && !self.entries.contains_key(&stored.name)
     }
 
     /// Adds a manifest that the caller has read. It counts as unsigned.
@@ -152,6 +155,13 @@ impl ManifestIndex {
     /// Whether the snapshot was looked up, and no manifest names its cluster, as with those of etcd-backup-restore.
     pub fn is_unattributed(&self, name: &SnapshotName) -> bool {
         self.entries.get(name).is_some_and(|entry| entry.origin.is_none())
+    }
+
+    /// Whether the snapshot's manifest had a valid signature when it was read.
+    pub fn is_signed(&self, name: &SnapshotName) -> bool {
+        self.entries
+            .get(name)
+            .is_some_and(|entry| entry.trust == Trust::Signed)
     }
 
     /// The ID of the latest cluster of the Etcd with this UID, or, for `None`, of all clusters. See [`Origin::latest`].

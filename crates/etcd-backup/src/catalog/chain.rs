@@ -10,6 +10,7 @@ use etcd_storage::{
 use jiff::Timestamp;
 
 use super::{Catalog, Damage, DamageCause, Entry, Fallback, RevisionRange, UnusableSnapshot};
+use crate::snapshot::ReadManifest;
 
 /// The least amount by which a restore raises the revision, so that no client has seen a higher one. Kubernetes'
 /// instructions for restoring etcd recommend the same. A jump of this size between two snapshots is therefore the mark
@@ -39,6 +40,11 @@ pub enum ChainError {
     NotInBackups(chain::Error),
     #[error("no full snapshot was taken before {time}: the earliest time that can be restored is {earliest}")]
     TooEarly { time: Timestamp, earliest: Timestamp },
+    /// Like [`Self::TooEarly`], but the selected cluster has no time to offer instead.
+    #[error(
+        "no full snapshot was taken before {time}, and the next one is damaged or lacks a valid signature"
+    )]
+    TooEarlyAndUnusable { time: Timestamp },
     /// Only deltas say when a revision was written.
     #[error(
         "no delta snapshot says what was written between {before} and {time}: choose that snapshot, the next one \
@@ -217,7 +223,10 @@ impl Catalog {
         match point {
             RestorePoint::Latest => Ok((links.collect(), RestoreTarget::Latest)),
             RestorePoint::Revision(revision) => Ok((links.collect(), RestoreTarget::Revision(*revision))),
-            RestorePoint::Time(time) => Ok((candidates_at(links, *time)?, RestoreTarget::Time(*time))),
+            RestorePoint::Time(time) => {
+                let links = candidates_at(links, *time, |link| self.may_be_usable(link))?;
+                Ok((links, RestoreTarget::Time(*time)))
+            }
             RestorePoint::Snapshot(name) => {
                 let link = self.named(name)?;
                 // A later full snapshot at the same revision has the same keys, but may have other users and roles:
@@ -265,6 +274,13 @@ impl Catalog {
             },
             Err(_) => FallbackChain::default(),
         }
+    }
+
+    /// Whether nothing that is known so far rules the snapshot out. A rejected manifest marks its snapshot as unusable
+    /// only once that is chosen for a chain.
+    fn may_be_usable(&self, link: &SnapshotRef) -> bool {
+        let entry = &self.entries[link.index];
+        entry.unusable.is_none() && !matches!(entry.manifest, Some(ReadManifest::Rejected { .. }))
     }
 
     fn first_unusable(&self, chain: &ChainPlan) -> Option<UnusableSnapshot> {
@@ -328,10 +344,11 @@ fn plan_chain(links: &[SnapshotRef], revision: Option<i64>) -> Result<ChainPlan,
 }
 
 /// The snapshots that a restore to `time` may use: those taken before it, and the later deltas that may still have
-/// writes from before it.
+/// writes from before it. `may_be_usable` only affects which time an error offers instead.
 fn candidates_at(
     links: impl Iterator<Item = SnapshotRef>,
     time: Timestamp,
+    may_be_usable: impl Fn(&SnapshotRef) -> bool,
 ) -> Result<Vec<SnapshotRef>, ChainError> {
     let links: Vec<_> = links.collect();
     let bumped = first_bump_after(&links, time);
@@ -340,12 +357,15 @@ fn candidates_at(
         .filter(|link| bumped.is_none_or(|bumped| link.last < bumped));
     // Names have whole seconds: a snapshot of the same second may be from before or after the time.
     let (mut before, after): (Vec<_>, Vec<_>) = links.partition(|link| link.created_on < time.as_second());
-    if before.iter().all(|link| link.kind == SnapshotKind::Delta) {
-        let fulls = after.iter().filter(|link| link.kind == SnapshotKind::Full);
-        let first = fulls.map(|full| full.created_on).min();
-        if let Some(earliest) = first.and_then(|first| Timestamp::from_second(first + 1).ok()) {
-            return Err(ChainError::TooEarly { time, earliest });
-        }
+    let is_full = |link: &SnapshotRef| link.kind == SnapshotKind::Full;
+    if !before.iter().any(is_full) && after.iter().any(is_full) {
+        let usable = after.iter().filter(|link| is_full(link) && may_be_usable(link));
+        let first = usable.map(|full| full.created_on).min();
+        let earliest = first.and_then(|first| Timestamp::from_second(first + 1).ok());
+        return Err(match earliest {
+            Some(earliest) => ChainError::TooEarly { time, earliest },
+            None => ChainError::TooEarlyAndUnusable { time },
+        });
     }
     let mut deltas: Vec<_> = after
         .into_iter()

@@ -337,3 +337,22 @@ fn states_outside_the_backups_are_no_damage() {
         ChainError::NotInBackups(chain::Error::Empty)
     );
 }
+
+#[test]
+fn the_earliest_time_is_not_that_of_a_rejected_snapshot() {
+    let unsigned = || ReadManifest::Rejected {
+        reason: "it isn't signed".to_owned(),
+        claimed: None,
+    };
+    let time = Timestamp::from_second(50).unwrap();
+    let mut all = catalog(&[F8, F20]);
+
+    all.add_manifest(0, unsigned());
+    let error = all.chain(&RestorePoint::Time(time), false).unwrap_err();
+    let earliest = Timestamp::from_second(122).unwrap();
+    assert_eq!(error, ChainError::TooEarly { time, earliest });
+
+    all.add_manifest(1, unsigned());
+    let error = all.chain(&RestorePoint::Time(time), false).unwrap_err();
+    assert_eq!(error, ChainError::TooEarlyAndUnusable { time });
+}

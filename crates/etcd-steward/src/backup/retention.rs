@@ -19,7 +19,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use service::{backoff::jitter, error_chain};
 use snapstore::{
-    Error, ObjectStore, SnapshotKind, StoredSnapshot,
+    Error, ManifestIndex, ObjectStore, SnapshotKind, StoredSnapshot,
+    manifest::SignaturePolicy,
     retention::{Action, Decision, RetentionSummary, Rule, collect, plan},
 };
 use tokio::time::sleep;
@@ -76,12 +77,20 @@ async fn delete_expired(context: &BackupContext, store: &dyn ObjectStore) -> Res
         is_verified,
         now,
     );
-    report_oldest(context, &decisions);
+    let oldest = oldest_full_time(&decisions, &manifests, context.store.signatures());
+    context
+        .status
+        .update(|status| status.snapshots.oldest_full_time = oldest.map(Time));
     Ok(collect(store, &decisions, now).await)
 }
 
-/// Reports how far back the backups reach.
-fn report_oldest(context: &BackupContext, decisions: &[Decision<'_>]) {
+/// How far back the backups reach. Snapshots from before signatures were required may be kept, but no restore accepts
+/// them.
+fn oldest_full_time(
+    decisions: &[Decision<'_>],
+    manifests: &ManifestIndex,
+    signatures: SignaturePolicy,
+) -> Option<Timestamp> {
     let kept = decisions
         .iter()
         .filter(|decision| decision.action != Action::Delete)
@@ -89,10 +98,10 @@ fn report_oldest(context: &BackupContext, decisions: &[Decision<'_>]) {
     let fulls = kept
         .filter_map(|decision| decision.name)
         .filter(|name| name.kind == SnapshotKind::Full);
-    let oldest = fulls.map(|name| Time(name.created_on)).min();
-    context
-        .status
-        .update(|status| status.snapshots.oldest_full_time = oldest);
+    fulls
+        .filter(|name| signatures != SignaturePolicy::Required || manifests.is_signed(name))
+        .map(|name| name.created_on)
+        .min()
 }
 
 fn report_deleted(context: &BackupContext, collected: &RetentionSummary) {
@@ -142,5 +151,60 @@ async fn report_failure(
         }
     } else {
         debug!(reason, message, "retention still doesn't work");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use snapstore::{Body, Provider, SnapshotName, StoreConfig, manifest::Signing};
+
+    use super::*;
+    use crate::backup::testing::{local_store, second};
+
+    fn keep(stored: &StoredSnapshot) -> Decision<'_> {
+        Decision {
+            object: &stored.object,
+            name: Some(&stored.name),
+            manifest: stored.manifest.as_ref(),
+            action: Action::Keep,
+            rule: Rule::RetentionOff,
+            until: None,
+        }
+    }
+
+    #[tokio::test]
+    async fn the_backups_reach_back_only_to_a_snapshot_with_the_required_signature() {
+        let keys = tempfile::tempdir().unwrap();
+        fs::write(
+            keys.path().join("key"),
+            "a signing key of at least thirty-two bytes",
+        )
+        .unwrap();
+        let signing = Signing {
+            keys: Some(keys.path().to_owned()),
+            signatures: None,
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let config = StoreConfig::new(Provider::Local, folder.path().to_string_lossy(), "");
+        let signed = config.open(&signing).unwrap();
+        let unsigned = local_store(&folder);
+        for (store, name) in [
+            (&*unsigned, "Full-00000000-00000005-100"),
+            (&signed, "Full-00000000-00000009-200"),
+        ] {
+            let name: SnapshotName = name.parse().unwrap();
+            store.put(&name, Body::from_bytes(vec![0; 64])).await.unwrap();
+        }
+
+        let listing = signed.list().await.unwrap();
+        let mut manifests = ManifestIndex::default();
+        manifests.refresh(&signed, &listing).await.unwrap();
+        let decisions: Vec<_> = listing.snapshots.iter().map(keep).collect();
+
+        let oldest = |signatures| oldest_full_time(&decisions, &manifests, signatures);
+        assert_eq!(oldest(SignaturePolicy::Required), Some(second(200)));
+        assert_eq!(oldest(SignaturePolicy::IfPresent), Some(second(100)));
     }
 }

@@ -5,6 +5,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use jiff::Timestamp;
 use snapstore::{
     Listing, ManifestIndex, Result, SnapshotKind, SnapshotName, SnapshotStore, StoredSnapshot,
     lineage::Origin,
@@ -36,10 +37,21 @@ impl SharedManifests {
         store: &SnapshotStore,
         snapshots: &[StoredSnapshot],
     ) -> Result<()> {
-        let mut copy = self.index().clone();
+        let Some(mut copy) = self.copy_for_look_up(snapshots) else {
+            return Ok(());
+        };
         let result = copy.look_up(store, snapshots.iter().collect()).await;
         self.index().merge(&copy);
         result
+    }
+
+    /// A copy of the index, unless `snapshots` add nothing to it. That is the usual case, and the index can have
+    /// thousands of entries.
+    fn copy_for_look_up(&self, snapshots: &[StoredSnapshot]) -> Option<ManifestIndex> {
+        let index = self.index();
+        let now = Timestamp::now();
+        let has_new = snapshots.iter().any(|stored| index.needs_look_up(stored, now));
+        has_new.then(|| index.clone())
     }
 
     /// Reads as many manifests as are needed to tell this cluster's snapshots from others. The manifests of deltas are
@@ -113,5 +125,26 @@ impl SharedManifests {
             .snapshots
             .retain(|stored| !self.is_of_other_cluster(&stored.name, own_cluster));
         listing
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::testing::{local_store, stored};
+
+    #[tokio::test]
+    async fn the_index_is_only_copied_for_new_snapshots() {
+        let folder = tempfile::tempdir().unwrap();
+        let snapshots = [
+            stored("Full-00000000-00000005-1700000000.gz"),
+            stored("Full-00000000-00000009-1700003600.gz"),
+        ];
+        let known = &snapshots[..1];
+        let manifests = SharedManifests::default();
+        manifests.look_up(&local_store(&folder), known).await.unwrap();
+
+        assert!(manifests.copy_for_look_up(known).is_none());
+        assert!(manifests.copy_for_look_up(&snapshots).is_some());
     }
 }

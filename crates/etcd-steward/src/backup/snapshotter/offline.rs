@@ -40,7 +40,12 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use super::{complete_until, next_delta::NextDelta, own_chain::without_unrestorable, status::snapshot_info};
+use super::{
+    complete_until,
+    next_delta::NextDelta,
+    own_chain::without_unrestorable,
+    status::{oldest_full_time_for, snapshot_info},
+};
 use crate::{
     backup::{
         context::BackupContext,
@@ -254,12 +259,13 @@ impl OfflineSnapshots {
         let (stored, identity) = settings.mounts.identify(uploading).await?;
         info!(name = %stored.name, "stored a snapshot of the stopped etcd");
         context.status.update(|status| {
+            let oldest_full_time = oldest_full_time_for(identity.as_ref(), &status.snapshots);
             status.snapshots = MemberSnapshots {
                 chain: identity,
                 last_full: Some(snapshot_info(&stored)),
                 uncovered_revisions: Some(0),
                 covered_until: Some(Time(whole_seconds(Timestamp::now()))),
-                oldest_full_time: status.snapshots.oldest_full_time.take(),
+                oldest_full_time,
                 ..MemberSnapshots::default()
             };
         });

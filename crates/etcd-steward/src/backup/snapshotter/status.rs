@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use api::{
     quantity,
-    v1alpha1::{ChainIdentity, SnapshotInfo},
+    v1alpha1::{ChainIdentity, MemberSnapshots, SnapshotInfo},
 };
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -169,12 +169,7 @@ impl SnapshotStatus {
         let delta_size = quantity::from_bytes(self.delta_sizes.values().sum());
         self.context.status.update(|status| {
             let snapshots = &mut status.snapshots;
-            // The oldest snapshot of the previous store says nothing about this one. Retention reports it anew.
-            if snapshots.chain.as_ref().map(|chain| &chain.store)
-                != self.identity.as_ref().map(|chain| &chain.store)
-            {
-                snapshots.oldest_full_time = None;
-            }
+            snapshots.oldest_full_time = oldest_full_time_for(self.identity.as_ref(), snapshots);
             snapshots.chain.clone_from(&self.identity);
             snapshots.uncovered_revisions = Some(uncovered);
             snapshots.covered_until = covered_until;
@@ -183,6 +178,17 @@ impl SnapshotStatus {
             refresh(&mut snapshots.last_delta, state.chain.deltas.last());
         });
     }
+}
+
+/// The reported time of the oldest full snapshot, if it still holds for `chain`. The oldest snapshot of a previous store
+/// says nothing about the present one. Retention reports it anew.
+pub(super) fn oldest_full_time_for(
+    chain: Option<&ChainIdentity>,
+    reported: &MemberSnapshots,
+) -> Option<Time> {
+    let previous_store = reported.chain.as_ref().map(|chain| &chain.store);
+    let is_same_store = previous_store == chain.map(|chain| &chain.store);
+    reported.oldest_full_time.clone().filter(|_| is_same_store)
 }
 
 /// Replaces the reported snapshot, unless it is the same one: then its uncompressed size stays.
@@ -207,7 +213,7 @@ pub(super) fn snapshot_info(snapshot: &StoredSnapshot) -> SnapshotInfo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::testing::stored;
+    use crate::backup::testing::{second, stored};
 
     /// The status may date from the last time that this member led.
     #[test]
@@ -229,5 +235,24 @@ mod tests {
         assert_eq!(reported.as_ref().unwrap().end_revision, 9);
         refresh(&mut reported, None);
         assert_eq!(reported, None);
+    }
+
+    #[test]
+    fn the_oldest_time_is_forgotten_when_the_store_changes() {
+        let chain = |store: &str| ChainIdentity {
+            store: store.to_owned(),
+            ..ChainIdentity::default()
+        };
+        let reported = MemberSnapshots {
+            chain: Some(chain("old")),
+            oldest_full_time: Some(Time(second(100))),
+            ..MemberSnapshots::default()
+        };
+        assert_eq!(
+            oldest_full_time_for(Some(&chain("old")), &reported),
+            reported.oldest_full_time
+        );
+        assert_eq!(oldest_full_time_for(Some(&chain("new")), &reported), None);
+        assert_eq!(oldest_full_time_for(None, &reported), None);
     }
 }
