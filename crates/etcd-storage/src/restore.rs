@@ -86,6 +86,13 @@ pub struct Restored {
     pub auth: AuthState,
 }
 
+impl Restored {
+    /// The revision at which etcd starts, if it was raised above that of the data.
+    pub fn raised_to(&self) -> Option<i64> {
+        (self.revision > self.data_revision).then_some(self.revision)
+    }
+}
+
 /// Restores `chain` into a new data directory. After an error there is none.
 pub fn restore(chain: &Chain, options: &Options, on_progress: OnProgress<'_>) -> Result<Restored, Error> {
     let member = options

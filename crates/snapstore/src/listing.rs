@@ -42,6 +42,12 @@ impl StoredSnapshot {
         self.object.key.rsplit('/').next().unwrap_or_default()
     }
 
+    /// Whether this is a plain snapshot file. Its `name` is made up, and has the time of the upload, not of the data.
+    pub fn is_plain_file(&self) -> bool {
+        let own_name = self.file_name().parse::<SnapshotName>().ok();
+        own_name.as_ref() != Some(&self.name)
+    }
+
     /// When the store received the snapshot. The store's clock is preferred, because all clusters share it.
     pub fn stored_at(&self) -> Timestamp {
         self.object.last_modified.unwrap_or(self.name.created_on)

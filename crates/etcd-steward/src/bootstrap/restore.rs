@@ -168,8 +168,8 @@ async fn restore(
     context.status.update(|status| {
         if let Some(restoration) = &mut status.last_restoration {
             restoration.revision = Some(new.restored.data_revision);
-            if new.restored.revision > new.restored.data_revision {
-                restoration.raised_to = Some(new.restored.revision);
+            if let Some(revision) = new.restored.raised_to() {
+                restoration.raised_to = Some(revision);
             }
         }
         if matches!(cause, RestoreCause::Recovery(_)) {

@@ -29,8 +29,9 @@ pub(super) struct RestoredFrom {
     deltas: usize,
     /// Damaged snapshots that were skipped, because other snapshots cover their revisions.
     left_out: Vec<UnusableSnapshot>,
-    /// When the last snapshot was taken, or the database was written. Later writes are lost.
-    pub(super) covered_until: Timestamp,
+    /// When the last snapshot was taken, or the database was written. Later writes are lost. `None` for a plain
+    /// snapshot file, which may be much older than its upload.
+    pub(super) covered_until: Option<Timestamp>,
     /// What is lost if the cluster has lost all its data.
     pub(super) data_loss: Option<String>,
     /// What users have to know about the data, and about sources that weren't used.
@@ -46,7 +47,7 @@ impl RestoredFrom {
                 database.backups_end
             )),
             cluster: database.cluster(),
-            covered_until: database.covered_until(),
+            covered_until: Some(database.covered_until()),
             ..Self::default()
         }
     }
@@ -55,7 +56,7 @@ impl RestoredFrom {
         Self {
             database: Some(format!("this member's data of cluster {cluster}")),
             cluster: Some(cluster.to_owned()).filter(|id| !id.is_empty()),
-            covered_until,
+            covered_until: Some(covered_until),
             ..Self::default()
         }
     }
@@ -70,7 +71,7 @@ impl RestoredFrom {
                 .map(|manifest| manifest.sha256.clone()),
             deltas: plan.deltas.len(),
             left_out: plan.left_out.clone(),
-            covered_until: plan.covered_until(),
+            covered_until: (!plan.full.stored.is_plain_file()).then(|| plan.covered_until()),
             warnings,
             ..Self::default()
         }
@@ -78,10 +79,13 @@ impl RestoredFrom {
 
     /// Tells users what was restored, and what is lost.
     pub(super) fn describe(&self, restored: &Restored) -> String {
-        let raised = if restored.revision > restored.data_revision {
-            format!(", raised to {}", restored.revision)
-        } else {
-            String::new()
+        let raised = match restored.raised_to() {
+            Some(revision) => format!(", raised to {revision}"),
+            None => String::new(),
+        };
+        let end = match self.covered_until {
+            Some(time) => time.to_string(),
+            None => "that snapshot was taken".to_owned(),
         };
         let full = self.full.as_deref().unwrap_or_default();
         let source = match &self.database {
@@ -89,10 +93,9 @@ impl RestoredFrom {
             None => format!("{full} and {} deltas", self.deltas),
         };
         let mut text = format!(
-            "restored to revision {}{raised} from {source}, a database of {} MiB; what was written after {} is lost",
+            "restored to revision {}{raised} from {source}, a database of {} MiB; what was written after {end} is lost",
             restored.data_revision,
             restored.db_size >> 20,
-            self.covered_until
         );
         for snapshot in &self.left_out {
             let _ = write!(text, "; without {snapshot}");
@@ -181,10 +184,9 @@ impl<'a> RestoreReport<'a> {
             restoration.snapshot.clone_from(&from.full);
             restoration.snapshot_sha256.clone_from(&from.sha256);
             restoration.deltas = i32::try_from(from.deltas).ok().filter(|_| from.full.is_some());
-            restoration.covered_until = Some(Time(from.covered_until));
+            restoration.covered_until = from.covered_until.map(Time);
             restoration.revision = Some(restored.data_revision);
-            restoration.raised_to =
-                Some(restored.revision).filter(|revision| *revision > restored.data_revision);
+            restoration.raised_to = restored.raised_to();
         });
     }
 

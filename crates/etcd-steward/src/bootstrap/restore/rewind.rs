@@ -41,7 +41,9 @@ pub(super) async fn restore(
         volume::remove(&new.path)?;
         return Err(Refusal::PlanChanged(format!("revision {reached} instead of {revision}")).into());
     }
-    from.covered_until = time.map_or(from.covered_until, |time| time.min(from.covered_until));
+    if let Some(time) = time {
+        from.covered_until = from.covered_until.map(|until| until.min(time));
+    }
     Ok((new, from))
 }
 

@@ -198,3 +198,35 @@ async fn the_check_of_a_database_needs_no_log_and_reads_its_pages() {
     let damaged = check().await.unwrap();
     assert!(damaged.revision == 0 && !damaged.damage.is_empty(), "{damaged:?}");
 }
+
+#[tokio::test]
+async fn the_upload_of_a_file_is_not_reported_as_the_time_of_its_data() {
+    let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../etcd-storage/tests/fixtures");
+    let mut config = StoreConfig::new(Provider::Local, format!("{fixtures}/etcd36/store"), "");
+    config.file = Some("v2/Full-00000000-00000030-1796004621.gz".to_owned());
+    let file = BackupSource {
+        store: Arc::new(config.open(&Signing::default()).unwrap()),
+        ..backups("etcd36")
+    };
+
+    for (source, is_file) in [(file, true), (backups("etcd36"), false)] {
+        let volume = tempfile::tempdir().unwrap();
+        let context = member(volume.path());
+        let confirmed = async { Some(Vec::new()) };
+        Box::pin(run(&context, Some(&source), RestoreCause::Source, confirmed))
+            .await
+            .unwrap();
+
+        let reported = context
+            .status
+            .read(|status| status.last_restoration.clone())
+            .unwrap();
+        assert_eq!(reported.covered_until.is_none(), is_file);
+        let message = reported.message.unwrap();
+        assert_eq!(
+            message.contains("after that snapshot was taken"),
+            is_file,
+            "{message}"
+        );
+    }
+}
