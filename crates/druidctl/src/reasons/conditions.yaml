@@ -940,7 +940,7 @@ sections:
     with: "False"
     passing: never
     meaning: The newest chain is intact, but a restore would refuse it, because its authentication and `spec.etcd.authSecretRef` don't agree.
-    next: Set `spec.etcd.authentication` to true, or switch authentication off and remove `spec.etcd.authSecretRef`.
+    next: If the login of `spec.etcd.authSecretRef` is wrong, correct its Secret. Otherwise set `spec.etcd.authentication` to true, or switch authentication off and remove that field.
   - reasons: [ChainUnreadable]
     with: Unknown
     passing: never

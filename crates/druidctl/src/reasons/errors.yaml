@@ -283,7 +283,7 @@ sections:
   - reasons: [RecoverySourceUnchecked]
     with: ERR_RECOVERY
     meaning: The chosen source couldn't be read to its end.
-    next: Repair the access to it. The task tries again.
+    next: Repair the access to it. A task that hasn't failed tries again.
   - reasons: [ClusterIDMismatch]
     with: ERR_RECOVERY
     meaning: A member serves another cluster than the recovered one.

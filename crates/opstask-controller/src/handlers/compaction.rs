@@ -62,11 +62,9 @@ fn done(compacted: Compacted, progress: &mut TaskProgress) -> Execution {
         saved_bytes,
         ..
     } = compacted;
-    let message = format!(
-        "stored and verified {name} up to revision {revision}: a restore reads it instead of {replaced} snapshots, and \
-         {saved_bytes} bytes less"
-    );
-    progress.message = format!("{replaced} snapshots compacted");
+    let gain = describe_gain(replaced, saved_bytes);
+    let message = format!("stored and verified {name} up to revision {revision}: {gain}");
+    progress.message = format!("{} compacted", snapshots(replaced));
     progress.result.on_demand_snapshot_compaction = Some(SnapshotCompactionResult {
         snapshot: Some(SnapshotInfo {
             timestamp: Some(Time(compacted.created)),
@@ -79,4 +77,43 @@ fn done(compacted: Compacted, progress: &mut TaskProgress) -> Execution {
         saved: Some(quantity::from_bytes(saved_bytes)),
     });
     Execution::Done(message)
+}
+
+/// What a restore gains from the new snapshot, which needn't be smaller than those that it replaces.
+fn describe_gain(replaced: usize, saved_bytes: u64) -> String {
+    let gain = format!("a restore reads it instead of {}", snapshots(replaced));
+    match saved_bytes {
+        0 => gain,
+        1 => format!("{gain}, which saves 1 byte"),
+        _ => format!("{gain}, which saves {saved_bytes} bytes"),
+    }
+}
+
+fn snapshots(count: usize) -> String {
+    let noun = if count == 1 { "snapshot" } else { "snapshots" };
+    format!("{count} {noun}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_gain_has_singulars_and_no_saving_of_zero() {
+        for (replaced, saved_bytes, expected) in [
+            (1, 0, "a restore reads it instead of 1 snapshot"),
+            (
+                1,
+                1,
+                "a restore reads it instead of 1 snapshot, which saves 1 byte",
+            ),
+            (
+                3,
+                512,
+                "a restore reads it instead of 3 snapshots, which saves 512 bytes",
+            ),
+        ] {
+            assert_eq!(describe_gain(replaced, saved_bytes), expected);
+        }
+    }
 }

@@ -133,7 +133,8 @@ impl Handler for Rewind {
 
     fn recovery_hint(&self, progress: &TaskProgress) -> Option<&'static str> {
         Some(if progress.has_completed(RESTORE) {
-            "The earlier state is served: the other members join, and the backups begin, by themselves"
+            "The earlier state was restored. Unless its volumes are lost, the other members join, and the backups begin, \
+             by themselves"
         } else if progress.has_completed(SAVE) {
             "The members start on what they had, unless the new cluster was complete: then status.clusterID of the Etcd \
              changes. The snapshot of the step Save has every write"
