@@ -33,16 +33,13 @@ mod observation;
 mod restore;
 pub mod restore_source;
 pub mod source_check;
+mod wait;
 
 use std::time::Duration;
 
 use api::{
-    conditions::member as condition,
     startup::StartupReason,
-    v1alpha1::{
-        BootstrapDecision, ConditionStatus, EtcdMemberStatus, MemberState, MemberSubState,
-        transition_reason as reason,
-    },
+    v1alpha1::{BootstrapDecision, transition_reason as reason},
 };
 use bootstrap_decision::{
     decision::{
@@ -67,6 +64,7 @@ use self::{
     },
     restore::RestoreCause,
     restore_source::RestoreSource,
+    wait::{FIRST_PAUSE, WaitReport, max_pause_for_peers},
 };
 pub use self::{observation::recovery::stop_lost_cluster, restore::rewind::remove_rehearsal};
 use crate::{
@@ -80,32 +78,6 @@ use crate::{
     volume::{self, recovery_mark},
 };
 
-/// The first pause of the backoff between attempts. The pause doubles, up to a limit that depends on the reason.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-/// The reasons for waits that only another member can end. No notification says when it has, so this member polls.
-const WAITS_FOR_PEERS: [&str; 5] = [
-    condition::FIRST_MEMBER_RESTORING,
-    condition::MEMBERS_UNKNOWN,
-    condition::NO_CLUSTER_TO_JOIN,
-    condition::PEERS_UNREACHABLE,
-    condition::WAITING_TO_JOIN,
-];
-/// After this time without progress, an Event says what the member waits for.
-const PUBLISH_AFTER: Duration = Duration::from_secs(20);
-/// The reasons for waits that are part of a planned change, and so get an Event of type Normal at first. If such a
-/// change is stuck, the etcd-controller reports the cause within a minute.
-const EXPECTED_WAITS: [&str; 7] = [
-    condition::CONFIG_OUTDATED,
-    condition::DATA_UNCONFIRMED,
-    condition::FIRST_MEMBER_RESTORING,
-    condition::MEMBERS_UNKNOWN,
-    condition::RECOVERING,
-    condition::SCALED_IN,
-    condition::WAITING_TO_JOIN,
-];
-/// After this time, an expected wait gets a Warning. It is long because the wait may include the restore or the join of
-/// another member.
-const EXPECTED_WAIT_TIMEOUT: Duration = Duration::from_mins(30);
 /// Limits how long a finished restore waits for an observation that shows whether it is still needed.
 const CONFIRM_TIMEOUT: Duration = Duration::from_mins(5);
 
@@ -145,37 +117,7 @@ struct Attempts {
     /// The decision that was recorded last.
     recorded: Option<BootstrapDecision>,
     pause: Duration,
-    /// Why the last attempt didn't succeed, and since when that is so.
-    blocked_by: Option<&'static str>,
-    blocked_since: Instant,
-    /// The type of the last Event that was published for `blocked_by`.
-    published: Option<EventType>,
-}
-
-/// The type of an Event about a wait.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum EventType {
-    Normal,
-    Warning,
-}
-
-impl EventType {
-    /// The Event that is due after waiting so long for `reason`; `None` while the wait is too short to report.
-    fn after(waited: Duration, reason: &str) -> Option<Self> {
-        let is_expected = EXPECTED_WAITS.contains(&reason) && waited < EXPECTED_WAIT_TIMEOUT;
-        (waited >= PUBLISH_AFTER).then_some(if is_expected { Self::Normal } else { Self::Warning })
-    }
-}
-
-/// While the member waits for other members, limits the pause to an eighth of the time waited. With plain doubling, a
-/// repair could take twice as long as necessary. The pause still grows, because each attempt without data lists the
-/// store.
-fn max_pause_for_peers(reason: &str, waited: Duration) -> Duration {
-    if WAITS_FOR_PEERS.contains(&reason) {
-        (waited / 8).max(2 * FIRST_PAUSE)
-    } else {
-        Duration::MAX
-    }
+    wait: WaitReport,
 }
 
 impl Attempts {
@@ -185,9 +127,7 @@ impl Attempts {
             cache: ValidationCache::default(),
             recorded: None,
             pause: FIRST_PAUSE,
-            blocked_by: None,
-            blocked_since: Instant::now(),
-            published: None,
+            wait: WaitReport::new(),
         }
     }
 }
@@ -201,16 +141,7 @@ impl Bootstrap {
         loop {
             let (reason, message, max_pause) = match self.attempt(&mut attempts).await {
                 Ok(Attempt::Ready(config)) => {
-                    self.context.status.set_condition(
-                        condition::INITIALIZED,
-                        ConditionStatus::True,
-                        condition::DONE,
-                        "the data directory is ready",
-                    );
-                    if attempts.published.is_some() {
-                        let note = "the wait is over, etcd is started";
-                        self.context.normal_event("Initialize", "Initialized", note).await;
-                    }
+                    attempts.wait.ended(&self.context).await;
                     return config;
                 }
                 Ok(Attempt::Blocked { reason, message }) => (reason, message, MAX_PAUSE),
@@ -219,7 +150,8 @@ impl Bootstrap {
             attempts.failures.was_blocked = true;
             let peer_limit = max_pause_for_peers(reason, began.elapsed());
             attempts.pause = attempts.pause.min(max_pause).min(peer_limit);
-            self.report_blocked(&mut attempts, reason, &message).await;
+            warn!(reason, message = message.as_str(), pause = ?attempts.pause, "etcd can't be started yet");
+            attempts.wait.blocked(&self.context, reason, &message).await;
             let has_changed = recovery.sleep(attempts.pause).await;
             attempts.pause = if has_changed {
                 FIRST_PAUSE
@@ -431,35 +363,6 @@ impl Bootstrap {
         }
     }
 
-    /// Reports why etcd can't be started yet, with an Event if that lasts.
-    async fn report_blocked(&self, attempts: &mut Attempts, reason: &'static str, message: &str) {
-        warn!(reason, message, pause = ?attempts.pause, "etcd can't be started yet");
-        let status = &self.context.status;
-        status.set_condition(condition::INITIALIZED, ConditionStatus::False, reason, message);
-        status.set_progress(0, message);
-        // An earlier process may have reported that the member has started and serves.
-        let had_started = |status: &EtcdMemberStatus| {
-            status.state == Some(MemberState::Started) || status.sub_state == Some(MemberSubState::Learner)
-        };
-        if status.read(had_started) {
-            status.transition(MemberState::Initializing, None, reason, message);
-        }
-        status.set_condition(condition::READY, ConditionStatus::False, reason, message);
-        if attempts.blocked_by != Some(reason) {
-            attempts.blocked_by = Some(reason);
-            attempts.blocked_since = Instant::now();
-            attempts.published = None;
-        }
-        let event_type = EventType::after(attempts.blocked_since.elapsed(), reason);
-        if std::mem::replace(&mut attempts.published, event_type) != event_type {
-            match event_type {
-                Some(EventType::Normal) => self.context.normal_event("Initialize", reason, message).await,
-                Some(EventType::Warning) => self.context.warning_event("Initialize", reason, message).await,
-                None => {}
-            }
-        }
-    }
-
     /// Publishes a Warning that stale data is replaced. That data passes every check, so users need an explanation.
     async fn publish_stale_data(&self, observation: &Observation) {
         let message = "an earlier state of this member's volume was put back, or the end of its log is lost: \
@@ -516,33 +419,4 @@ fn with_notes(message: &impl ToString, observation: &Observation) -> String {
         text = format!("{text} ({note})");
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_wait_for_other_members_has_short_pauses() {
-        for (seconds, reason, expected) in [
-            (0, condition::WAITING_TO_JOIN, Duration::from_millis(400)),
-            (16, condition::FIRST_MEMBER_RESTORING, Duration::from_secs(2)),
-            (32, condition::STORE_UNREACHABLE, Duration::MAX),
-        ] {
-            let waited = Duration::from_secs(seconds);
-            assert_eq!(max_pause_for_peers(reason, waited), expected);
-        }
-    }
-
-    #[test]
-    fn an_expected_wait_is_only_a_warning_if_it_lasts() {
-        for (seconds, reason, expected) in [
-            (19, condition::WRONG_VOLUME, None),
-            (20, condition::WRONG_VOLUME, Some(EventType::Warning)),
-            (20, condition::WAITING_TO_JOIN, Some(EventType::Normal)),
-            (1800, condition::WAITING_TO_JOIN, Some(EventType::Warning)),
-        ] {
-            assert_eq!(EventType::after(Duration::from_secs(seconds), reason), expected);
-        }
-    }
 }

@@ -19,6 +19,7 @@ mod compare;
 mod prepare;
 mod restorable;
 mod selection;
+mod transfer;
 mod verify;
 mod wait;
 
@@ -27,32 +28,22 @@ use std::{
     sync::Arc,
 };
 
-use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream};
 use jiff::{SignedDuration, Timestamp};
-use tracing::{info, warn};
+use tracing::warn;
 
 pub use self::{
     compare::ComparisonCache,
     wait::{OnTimeout, WaitForFinal},
 };
-use self::{
-    compare::{Difference, compare},
-    prepare::{PreparedSnapshot, prepare},
-    restorable::Side,
-    selection::Selection,
-};
+use self::{restorable::Side, selection::Selection, transfer::copy_listed};
 use crate::{
-    chain::Chain,
     error::{Error, ErrorKind, Result},
-    listing::{Listing, OrphanedManifest, StoredSnapshot},
+    listing::{Listing, StoredSnapshot},
     manifest_index::ManifestIndex,
     name::SnapshotName,
     retention::{self, Rules},
     snapshot_store::SnapshotStore,
 };
-
-/// Snapshots that are prepared in parallel.
-const MAX_PREPARED: usize = 6;
 
 #[derive(Debug, Clone, Default)]
 pub struct CopyOptions {
@@ -232,58 +223,6 @@ fn kept(listing: &Listing, options: &CopyOptions) -> Listing {
     retention::without_expired(listing, &decisions)
 }
 
-/// One pass: copies what `options` select of `listing`, which is a subset of the source's listing.
-async fn copy_listed(
-    source: Side<'_>,
-    target: &SnapshotStore,
-    listing: &Listing,
-    options: &CopyOptions,
-    observer: Observer,
-) -> Result<CopySummary> {
-    let selection = Selection::new(listing, options);
-    let before = target.list().await?;
-    if options.for_new_etcd {
-        let target = Side {
-            store: target,
-            listing: &before,
-        };
-        restorable::check(source, target, &selection).await?;
-    }
-    let last_final = selection.names().filter(|name| name.is_final).max();
-    let mut transfer = Transfer {
-        source: source.store,
-        target,
-        options,
-        observer,
-        present: SnapshotIndex::new(&before),
-        orphans: before.orphaned_manifests,
-        summary: CopySummary {
-            unusable: selection.unusable.clone(),
-            last_revision: selection.names().map(|name| name.last_revision).max(),
-            has_final: last_final.is_some_and(|last| !wait::is_superseded(last, source.listing)),
-            ..CopySummary::default()
-        },
-    };
-    transfer.report_plan(&selection.chains);
-    for chain in &selection.chains {
-        transfer.copy_chain(chain).await?;
-    }
-    if options.for_new_etcd {
-        // A cluster may have begun to use the target meanwhile.
-        let listing = &target.list().await?;
-        restorable::check(
-            source,
-            Side {
-                store: target,
-                listing,
-            },
-            &selection,
-        )
-        .await?;
-    }
-    Ok(transfer.summary)
-}
-
 /// Snapshots by their names without `.final`.
 struct SnapshotIndex(HashMap<SnapshotName, StoredSnapshot>);
 
@@ -299,216 +238,5 @@ impl SnapshotIndex {
 
     fn get(&self, snapshot: &StoredSnapshot) -> Option<&StoredSnapshot> {
         self.0.get(&snapshot.name.clone().with_final(false))
-    }
-}
-
-/// Whether the target has a copy of a snapshot.
-enum Presence {
-    Present,
-    /// The target had the snapshot with a wrong manifest.
-    Repaired,
-    /// The target has no object of that name, or one that is to be replaced.
-    Missing,
-}
-
-struct Transfer<'a> {
-    source: &'a SnapshotStore,
-    target: &'a SnapshotStore,
-    options: &'a CopyOptions,
-    observer: Observer,
-    /// The snapshots at the target.
-    present: SnapshotIndex,
-    /// The manifests at the target that have no snapshot.
-    orphans: Vec<OrphanedManifest>,
-    summary: CopySummary,
-}
-
-impl Transfer<'_> {
-    fn report_plan(&self, chains: &[Chain<'_>]) {
-        let missing: Vec<_> = chains
-            .iter()
-            .flat_map(Chain::snapshots)
-            .filter(|snapshot| snapshot.is_usable() && self.present.get(snapshot).is_none())
-            .collect();
-        let bytes = missing.iter().map(|snapshot| snapshot.object.size).sum();
-        (self.observer)(CopyEvent::Planned {
-            snapshots: missing.len(),
-            bytes,
-        });
-    }
-
-    /// Copies one chain in order. Stops at the first snapshot that can't be copied.
-    async fn copy_chain(&mut self, chain: &Chain<'_>) -> Result<()> {
-        if self.options.comparison == Comparison::ManifestOrSize {
-            let pairs: Vec<_> = chain
-                .deltas
-                .iter()
-                .filter_map(|delta| Some((*delta, self.present.get(delta)?)))
-                .collect();
-            self.options.compared.fill(self.source, self.target, pairs).await;
-        }
-        let only_encrypted = !self.options.for_new_etcd && self.target.encryption().is_on();
-        let mut missing = Vec::new();
-        for snapshot in chain.snapshots().filter(|snapshot| snapshot.is_usable()) {
-            match self.presence(snapshot).await {
-                Ok(Presence::Present) => self.summary.present += 1,
-                Ok(Presence::Repaired) => {
-                    self.summary.snapshots += 1;
-                    self.summary.replaced += 1;
-                }
-                Ok(Presence::Missing) if only_encrypted => match self.source.is_encrypted(snapshot).await {
-                    Ok(true) => missing.push(snapshot),
-                    // The rest of the chain is useless without this unencrypted snapshot.
-                    Ok(false) => break,
-                    Err(error) => return self.fail(snapshot, error),
-                },
-                Ok(Presence::Missing) => missing.push(snapshot),
-                Err(error) => return self.fail(snapshot, error),
-            }
-        }
-        let source = self.source;
-        let reads: Vec<BoxFuture<'_, _>> = missing
-            .into_iter()
-            .map(|snapshot| async move { (snapshot, prepare(source, snapshot).await) }.boxed())
-            .collect();
-        let mut prepared = stream::iter(reads).buffered(MAX_PREPARED);
-        while let Some((snapshot, prepared)) = prepared.next().await {
-            let sent = match prepared {
-                Ok(prepared) => self.send(snapshot, prepared).await,
-                Err(error) => Err(error),
-            };
-            match sent {
-                Ok(()) => {
-                    info!(name = %snapshot.name, "copied");
-                    (self.observer)(CopyEvent::Copied(&snapshot.name));
-                    self.summary.snapshots += 1;
-                    if self.present.get(snapshot).is_some() {
-                        self.summary.replaced += 1;
-                    }
-                    self.summary.bytes += snapshot.object.size;
-                }
-                Err(error) => return self.fail(snapshot, error),
-            }
-        }
-        Ok(())
-    }
-
-    /// Compares a snapshot with what the target has under its name, and repairs the manifest there.
-    async fn presence(&self, snapshot: &StoredSnapshot) -> Result<Presence> {
-        let Some(existing) = self.present.get(snapshot) else {
-            return self.clear_orphan(snapshot).await.map(|()| Presence::Missing);
-        };
-        let is_unchanged = snapshot.object.size == existing.object.size
-            && (snapshot.manifest.is_none() || existing.manifest.is_some());
-        if is_unchanged && self.options.compared.lock().contains(&snapshot.name) {
-            return Ok(Presence::Present);
-        }
-        match compare(
-            self.source,
-            snapshot,
-            self.target,
-            existing,
-            self.options.comparison,
-        )
-        .await?
-        {
-            None => {}
-            Some(Difference::MissingManifest) => self.copy_manifest(snapshot, existing).await?,
-            Some(difference) => {
-                self.check_replaceable(snapshot, difference).await?;
-                if difference != Difference::Manifest {
-                    return Ok(Presence::Missing);
-                }
-                self.copy_manifest(snapshot, existing).await?;
-                return Ok(Presence::Repaired);
-            }
-        }
-        self.options.compared.lock().insert(snapshot.name.clone());
-        Ok(Presence::Present)
-    }
-
-    async fn check_replaceable(&self, snapshot: &StoredSnapshot, difference: Difference) -> Result<()> {
-        if !self.options.replace {
-            return Err(difference.error(snapshot, self.target));
-        }
-        // The original may be the one that is damaged.
-        prepare::prove_intact(self.source, snapshot).await?;
-        warn!(name = %snapshot.name, "the target's snapshot or its manifest differs, replacing it");
-        Ok(())
-    }
-
-    /// Deletes a manifest that the target has without its snapshot, if it differs from the original's. The new copy
-    /// would fail its check against that manifest.
-    async fn clear_orphan(&self, snapshot: &StoredSnapshot) -> Result<()> {
-        let name = snapshot.name.clone().with_final(false);
-        let Some(orphan) = self.orphans.iter().find(|orphan| orphan.snapshot == name) else {
-            return Ok(());
-        };
-        let described = StoredSnapshot {
-            manifest: Some(orphan.object.clone()),
-            ..snapshot.clone()
-        };
-        if self.target.envelope(&described).await? == self.source.envelope(snapshot).await? {
-            return Ok(());
-        }
-        self.check_replaceable(snapshot, Difference::Manifest).await?;
-        self.target.delete(&orphan.object).await
-    }
-
-    /// Gives `existing` at the target the manifest of its original.
-    async fn copy_manifest(&self, snapshot: &StoredSnapshot, existing: &StoredSnapshot) -> Result<()> {
-        let envelope = self.source.envelope(snapshot).await?;
-        if let Some(wrong) = &existing.manifest {
-            self.target.delete(wrong).await?;
-        }
-        if let Some(envelope) = envelope.filter(|envelope| !envelope.is_empty()) {
-            self.target.put_manifest(&snapshot.name, envelope).await?;
-        }
-        Ok(())
-    }
-
-    async fn send(&self, snapshot: &StoredSnapshot, prepared: PreparedSnapshot) -> Result<()> {
-        let body = prepared.into_body(self.source, snapshot).await?;
-        if let Some(replaced) = self.present.get(snapshot) {
-            for object in replaced.manifest.iter().chain([&replaced.object]) {
-                self.target.delete(object).await?;
-            }
-        }
-        let observer = Arc::clone(&self.observer);
-        let body = body.inspect(move |bytes| observer(CopyEvent::Sent(bytes.len() as u64)));
-        let is_final = snapshot.name.is_final && self.options.keep_final;
-        let stored = self
-            .target
-            .put(&snapshot.name.clone().with_final(is_final), body)
-            .await;
-        let stored = stored.map_err(|error| prepare::upload_error(error, snapshot))?;
-        if self.options.comparison == Comparison::ReadBack {
-            match compare(self.source, snapshot, self.target, &stored, Comparison::ReadBack).await? {
-                // An upload returns no manifest if the target had the same one.
-                None | Some(Difference::MissingManifest) => {
-                    self.options.compared.lock().insert(snapshot.name.clone())
-                }
-                Some(difference) => return Err(difference.error(snapshot, self.target)),
-            };
-        }
-        Ok(())
-    }
-
-    /// Records the failure of one snapshot. Returns errors that concern a whole store.
-    fn fail(&mut self, snapshot: &StoredSnapshot, error: Error) -> Result<()> {
-        if !matches!(
-            error.kind(),
-            ErrorKind::Corrupt
-                | ErrorKind::SourceFailed
-                | ErrorKind::NotFound
-                | ErrorKind::AlreadyExists
-                | ErrorKind::PayloadRejected
-        ) {
-            return Err(error);
-        }
-        warn!(name = %snapshot.name, %error, "not copied, nor is what follows in its chain");
-        (self.observer)(CopyEvent::Failed(&snapshot.name, &error));
-        self.summary.failed.push((snapshot.name.clone(), error));
-        Ok(())
     }
 }

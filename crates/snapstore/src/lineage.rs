@@ -111,12 +111,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Merges the origins of snapshots into one for each cluster.
-    pub fn by_cluster(origins: impl IntoIterator<Item = Self>) -> Vec<Self> {
-        Self::most_trusted(origins.into_iter().map(|origin| (origin, ())))
-    }
-
-    /// Like [`Self::by_cluster`], but of each cluster's origins only those with the highest trust are merged. So a forged
+    /// Merges the origins of snapshots into one for each cluster, using only its most trusted ones. So a forged
     /// manifest can't alter what genuine ones say, and a cluster without genuine ones is still known to exist.
     pub fn most_trusted<T: Ord>(origins: impl IntoIterator<Item = (Self, T)>) -> Vec<Self> {
         let mut clusters = BTreeMap::<String, (Self, T)>::new();
@@ -273,7 +268,7 @@ mod tests {
     fn a_timeline_that_was_resumed_stays_the_latest() {
         let mut stored = vec![origin("a", "/1", 10, 20), origin("b a", "/1", 30, 40)];
         for expected in ["b", "a"] {
-            let clusters = Origin::by_cluster(stored.clone());
+            let clusters = Origin::most_trusted(stored.iter().map(|origin| (origin.clone(), ())));
             assert_eq!(Origin::latest(&clusters).unwrap().cluster, expected);
             stored.push(origin("a", "/2", 10, 50));
         }

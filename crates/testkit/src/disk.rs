@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::{ErrorKind, Write as _},
+    io::{self, ErrorKind, Write as _},
     path::{Path, PathBuf},
     process::Command,
     thread,
@@ -107,12 +107,7 @@ impl Disk {
                 }
             }
         }
-        loop {
-            match filler.write_all(&[1; 4096]) {
-                Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(()),
-                written => written?,
-            }
-        }
+        Ok(write_until_full(&mut filler)?)
     }
 
     pub fn free(&self) -> Result<()> {
@@ -157,4 +152,14 @@ fn run(program: &str, options: &[&str], paths: &[&Path]) -> Result<()> {
         String::from_utf8_lossy(&output.stderr)
     );
     Ok(())
+}
+
+/// Writes to `filler` until its file system has no space left.
+pub(crate) fn write_until_full(filler: &mut File) -> io::Result<()> {
+    loop {
+        match filler.write_all(&[1; 4096]) {
+            Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(()),
+            written => written?,
+        }
+    }
 }

@@ -1,11 +1,8 @@
 //! A volume whose size is enforced.
 
-use std::{
-    fs::File,
-    io::{ErrorKind, Write as _},
-    path::Path,
-    process::Command,
-};
+use std::{fs::File, path::Path, process::Command};
+
+use crate::disk::write_until_full;
 
 /// A small tmpfs, which is unmounted when this is dropped.
 pub struct SmallVolume(tempfile::TempDir);
@@ -30,12 +27,7 @@ impl SmallVolume {
     /// Writes a file that takes all space that is left.
     pub fn fill(file: &Path) {
         let mut file = File::create(file).unwrap();
-        let error = loop {
-            if let Err(error) = file.write_all(&[1; 4096]) {
-                break error;
-            }
-        };
-        assert_eq!(error.kind(), ErrorKind::StorageFull);
+        write_until_full(&mut file).unwrap();
     }
 }
 

@@ -51,11 +51,12 @@ impl Store {
     }
 
     pub(crate) fn origins(&self) -> Vec<Origin> {
-        Origin::by_cluster(
-            self.snapshots
-                .iter()
-                .filter_map(|(name, snapshot)| snapshot.manifest.metadata.origin(name)),
-        )
+        let origins = self
+            .snapshots
+            .iter()
+            .filter_map(|(name, snapshot)| snapshot.manifest.metadata.origin(name));
+        // All manifests are trusted alike.
+        Origin::most_trusted(origins.map(|origin| (origin, ())))
     }
 
     pub(crate) fn put(
