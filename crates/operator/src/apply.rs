@@ -25,7 +25,7 @@ pub use api::labels::annotation::APPLIED_HASH;
 use api::{Namespaced, quantity};
 use kube::{
     Api, Client, Resource, ResourceExt as _,
-    api::{ApiResource, DynamicObject, GroupVersionKind, ObjectMeta, Patch, PatchParams},
+    api::{ObjectMeta, Patch, PatchParams},
     core::NamespaceResourceScope,
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -34,7 +34,7 @@ use sha2::{Digest as _, Sha256};
 use tracing::warn;
 
 use self::recent_writes::{CacheState, RecentWrites};
-use crate::children::{controller_of, is_controlled_by};
+use crate::owner::{controller_of, is_controller_deleted};
 
 /// No object has this resource version: etcd begins with revision 1, and its first write makes revision 2.
 pub const VERSION_OF_NONE: &str = "1";
@@ -202,23 +202,13 @@ impl Applier {
     /// After a deletion with `--cascade=orphan`, the caches race: a child may show that it was released before its
     /// owner shows the deletion. If the child were adopted again, it would be deleted with the owner after all.
     async fn check_adoption<K: Applicable>(&self, wanted: &K) -> Result<(), ApplyError> {
-        let Some(owner) = controller_of(wanted) else {
-            return Ok(());
-        };
-        let resource = ApiResource::from_gvk(&GroupVersionKind::from(owner.clone()));
-        let api =
-            Api::<DynamicObject>::namespaced_with(self.client.clone(), &wanted.namespace_any(), &resource);
-        let stored = api.get_metadata_opt(&owner.name).await;
-        match stored.map_err(|source| ApplyError::request(wanted, source))? {
-            Some(stored)
-                if is_controlled_by(wanted, &stored) && stored.metadata.deletion_timestamp.is_none() =>
-            {
-                Ok(())
-            }
-            _ => Err(ApplyError::OwnerDeleted {
+        match is_controller_deleted(&self.client, wanted).await {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(ApplyError::OwnerDeleted {
                 kind: K::kind(&()).into_owned(),
                 name: wanted.name_any(),
             }),
+            Err(source) => Err(ApplyError::request(wanted, source)),
         }
     }
 

@@ -4,7 +4,6 @@
 use std::{collections::BTreeMap, fmt::Debug};
 
 use api::Namespaced;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{
     Api, Client, Resource, ResourceExt as _,
     api::{DeleteParams, PostParams, Preconditions, PropagationPolicy},
@@ -13,23 +12,12 @@ use kube::{
 use serde::de::DeserializeOwned;
 use tracing::info;
 
+pub use crate::owner::{controller_of, is_controlled_by};
 use crate::{
     apply::Applicable,
     cache::{Cache, Cacheable},
     request::{RequestError, request_error},
 };
-
-/// The object that controls this one. There is at most one.
-pub fn controller_of(object: &impl Resource) -> Option<&OwnerReference> {
-    let owners = object.meta().owner_references.as_deref().unwrap_or_default();
-    owners.iter().find(|owner| owner.controller == Some(true))
-}
-
-/// Whether `owner` controls `object`. An object of the same name that was deleted before is another one.
-pub fn is_controlled_by(object: &impl Resource, owner: &impl Resource) -> bool {
-    let uid = controller_of(object).map(|controller| &controller.uid);
-    uid.is_some() && uid == owner.meta().uid.as_ref()
-}
 
 /// Creates an object. Returns false if there is one of its name.
 pub async fn create<K: Applicable>(client: &Client, object: &K) -> Result<bool, RequestError> {

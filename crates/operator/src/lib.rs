@@ -15,6 +15,7 @@ pub mod job;
 pub mod keyed_mutex;
 pub mod leader;
 pub mod metrics;
+mod owner;
 pub mod platform;
 pub mod pod;
 pub mod policy;
