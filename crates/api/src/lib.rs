@@ -5,6 +5,7 @@
 //! never an error. The API server checks what is written, by the schema and the CEL rules that are part of
 //! the types.
 
+pub mod announcement;
 pub mod backup_access;
 pub mod capability;
 pub mod conditions;

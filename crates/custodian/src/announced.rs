@@ -19,7 +19,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use api::{
-    RecoveryOrder,
+    announcement::{AnnouncedStop, is_close},
     conditions::{all_members_updated, backup_ready, member as member_condition, member_summary, ready},
     v1alpha1::{Condition, EtcdMemberSummary, EtcdStatus, MemberStatus, find_condition},
 };
@@ -36,8 +36,6 @@ use crate::{
 const RESTART_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long a stop may take in which a database is copied or rewritten.
 const TRANSFER_TIMEOUT: Duration = Duration::from_mins(30);
-/// An announcement explains a stop only if the two are less than this far apart.
-const ANNOUNCEMENT_VALIDITY: Duration = Duration::from_mins(2);
 
 /// Identifies a Warning across reconciles.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -184,22 +182,15 @@ impl Change<'_> {
         let mut members = self.cluster.members.iter();
         let observed = members.find(|observed| observed.name == member.name)?;
         let record = observed.etcd_member.as_ref()?.0.as_ref().ok()?;
-        let orders = record.orders();
-        let restart = record
-            .status
-            .as_ref()
-            .and_then(|status| find_condition(&status.conditions, member_condition::RESTARTING))
-            .filter(|restart| restart.is_true());
-        let transfers_data = orders.joins_as_learner
-            || orders.leaves
-            || self.is_volume_replaced(observed, at)
-            || orders.recovery != RecoveryOrder::None
-            || restart.is_some_and(|restart| restart.reason == member_condition::DRAINED);
-        if transfers_data {
+        if self.is_volume_replaced(observed, at) {
             return Some(TRANSFER_TIMEOUT);
         }
-        let is_replaced = orders.pod_replaced_at.is_some_and(|time| is_close(time, at));
-        (is_replaced || restart.is_some()).then_some(RESTART_TIMEOUT)
+        Some(match AnnouncedStop::of(record, Some(at))? {
+            AnnouncedStop::MembershipChange | AnnouncedStop::Recovery | AnnouncedStop::Drain => {
+                TRANSFER_TIMEOUT
+            }
+            AnnouncedStop::Restart => RESTART_TIMEOUT,
+        })
     }
 
     /// Whether the member has stopped at the time `at` to get a new volume, which the others can fill.
@@ -232,8 +223,4 @@ impl Change<'_> {
         let since = condition.last_transition_time.as_ref();
         condition.is_true() && since.is_some_and(|since| is_close(since.0, self.now))
     }
-}
-
-fn is_close(one: Timestamp, other: Timestamp) -> bool {
-    one.duration_since(other).unsigned_abs() < ANNOUNCEMENT_VALIDITY
 }

@@ -1,6 +1,7 @@
 //! Tells a change that somebody has asked for from a fault. Both take members down, and make conditions false. Pure.
 
 use api::{
+    announcement::AnnouncedStop,
     conditions::{all_members_updated, member, member_summary, ready, shared},
     takeover::taken_over,
     v1alpha1::{
@@ -18,8 +19,6 @@ use crate::{
     target::{has_unseen_edit, is_suspended, summaries},
 };
 
-/// A member that goes down this close to the announced replacement of its pod goes down because of that.
-const ANNOUNCEMENT_VALIDITY: SignedDuration = SignedDuration::from_mins(2);
 /// How long the status of an Etcd may lag behind an edit or a restart. What lasts longer is a fault.
 const MAX_STATUS_LAG: SignedDuration = SignedDuration::from_mins(1);
 
@@ -147,18 +146,13 @@ impl PlannedChange {
     /// The change for which Druid has taken this member down, or not yet brought it up.
     fn of_member(summary: &EtcdMemberSummary, members: &[&EtcdMember]) -> Option<Self> {
         let record = members.iter().find(|record| record.name_any() == summary.name)?;
-        let orders = record.orders();
-        if orders.joins_as_learner || orders.leaves {
-            return Some(Self::Scaling);
+        let stopped_at = summary.last_transition_time.as_ref().map(|time| time.0);
+        match AnnouncedStop::of(record, stopped_at)? {
+            AnnouncedStop::MembershipChange => Some(Self::Scaling),
+            AnnouncedStop::Drain | AnnouncedStop::Restart => Some(Self::Updating),
+            // `of_restore` covers a recovery while its task runs. A member that is down for longer has a fault.
+            AnnouncedStop::Recovery => None,
         }
-        let times = orders.pod_replaced_at.zip(summary.last_transition_time.as_ref());
-        let is_replaced = times
-            .is_some_and(|(announced, down)| down.0.duration_since(announced).abs() < ANNOUNCEMENT_VALIDITY);
-        let restarting = record
-            .status
-            .as_ref()
-            .and_then(|status| find_condition(&status.conditions, member::RESTARTING));
-        (is_replaced || restarting.is_some_and(Condition::is_true)).then_some(Self::Updating)
     }
 
     /// A cluster that forms or wakes up has a quorum before its last members serve.
