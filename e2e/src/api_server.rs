@@ -111,6 +111,7 @@ impl ApiServer {
         let etcd = [
             "--name=api".to_owned(),
             "--unsafe-no-fsync".to_owned(),
+            format!("--quota-backend-bytes={}", 8_u64 << 30),
             format!("--data-dir={}", file("etcd")),
             format!("--listen-client-urls={client}"),
             format!("--advertise-client-urls={client}"),
@@ -181,10 +182,17 @@ impl ApiServer {
         let path = tool(program)?;
         let log = self.folder.path().join(program.replace('/', "-") + ".log");
         let log = File::create(log)?;
+        // These soft limits let a benchmark with thousands of Etcds fit into 24 GB.
+        let memory_limit = if program == "kube-apiserver" {
+            "14GiB"
+        } else {
+            "2GiB"
+        };
         Command::new(&path)
             .args(arguments)
             // As in the dev cluster: more memory, and less time for Go's garbage collection.
             .env("GOGC", "400")
+            .env("GOMEMLIMIT", memory_limit)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

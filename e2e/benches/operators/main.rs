@@ -37,12 +37,14 @@ const PARALLEL: usize = 10;
 
 /// The heartbeats of a member in a minute. Their number is fixed, since a small machine can't keep up their rate for a large fleet.
 const HEARTBEATS: usize = 6;
-/// The controllers are at rest if they use less CPU time in [`REST_TIME`].
+/// The controllers are at rest if they use less CPU time in [`REST_TIME`], for each thousand Etcds: their timers never pause.
 const REST_CPU: Duration = Duration::from_millis(100);
 const REST_TIME: Duration = Duration::from_secs(2);
 /// Each Etcd's Secrets are read every few minutes, so in a large fleet these requests never pause.
 const POLL: &str = "get secrets";
 const SETTLE_TIMEOUT: Duration = Duration::from_mins(5);
+/// After a restart, the controllers have all their work still before them.
+const RESTART_TIMEOUT: Duration = Duration::from_mins(25);
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -87,7 +89,7 @@ impl Bench {
     }
 
     async fn run(&mut self) -> Result<()> {
-        self.settle().await?;
+        self.settle(SETTLE_TIMEOUT).await?;
         let namespaces = self.namespaces.clone();
         self.measure("create", for_each(&namespaces, simulation::create))
             .await?;
@@ -117,25 +119,26 @@ impl Bench {
     async fn measure(&mut self, name: &'static str, work: impl Future<Output = Result<()>>) -> Result<()> {
         let (begin, cpu) = (Timestamp::now(), self.controllers.cpu()?);
         work.await.with_context(|| format!("phase {name:?}"))?;
-        let end = self.settle().await?;
+        let end = self.settle(SETTLE_TIMEOUT).await?;
         self.add_phase(name, end.duration_since(begin), cpu)
     }
 
     /// Waits until the controllers neither send nor compute: a reconcile that changes nothing makes no request. Returns the time
     /// of their last request.
-    async fn settle(&mut self) -> Result<Timestamp> {
-        let settled = timeout(SETTLE_TIMEOUT, async {
+    async fn settle(&mut self, limit: Duration) -> Result<Timestamp> {
+        let rest_cpu = REST_CPU * u32::try_from(self.namespaces.len().div_ceil(1000))?;
+        let settled = timeout(limit, async {
             loop {
                 let end = self.audit.wait_until_quiet_but_for(&[POLL]).await?;
                 let cpu = self.controllers.cpu()?;
                 sleep(REST_TIME).await;
-                if self.controllers.cpu()?.saturating_sub(cpu) < REST_CPU {
+                if self.controllers.cpu()?.saturating_sub(cpu) < rest_cpu {
                     return anyhow::Ok(end);
                 }
             }
         });
         settled.await.unwrap_or_else(|_| {
-            eprintln!("the next row is cut off: the controllers still work after {SETTLE_TIMEOUT:?}");
+            eprintln!("the next row is cut off: the controllers still work after {limit:?}");
             Ok(Timestamp::now())
         })
     }
@@ -153,7 +156,7 @@ impl Bench {
         self.audit.skip()?;
         let begin = Timestamp::now();
         self.controllers = start_controllers(&self.api, &self.stewards)?;
-        let end = self.settle().await?;
+        let end = self.settle(RESTART_TIMEOUT).await?;
         self.add_phase("restart", end.duration_since(begin), Duration::ZERO)
     }
 
