@@ -209,7 +209,7 @@ impl Reconciler for UsersOfEtcd {
                     .as_ref()
                     .is_ok_and(|user| Some(&user.spec.etcd_name) == etcd.meta().name.as_ref())
         };
-        let has_users = has_stored_users(&members) || !self.users.state_filter(is_own).is_empty();
+        let has_users = has_stored_users(&members) || self.users.find(is_own).is_some();
         if !has_users && !wants_gateway_secret(&etcd) {
             done.forget(&key);
             return Ok(Action::await_change());

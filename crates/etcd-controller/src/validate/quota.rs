@@ -13,16 +13,17 @@ use crate::{
 /// Refuses a quota that is lower than the applied one and than a member's database. A database that has grown to the
 /// applied quota must not prevent other changes.
 pub(super) fn check_change(referenced: &Referenced, wanted: u64) -> Result<(), ValidateError> {
-    let applied = referenced.applied_config.as_ref().and_then(applied_quota);
-    if applied.is_none_or(|applied| wanted >= applied) {
-        return Ok(());
-    }
+    // This decodes the files of all members, so it is asked last.
+    let is_lowered = || {
+        let applied = referenced.applied_config.as_ref().and_then(applied_quota);
+        applied.is_some_and(|applied| wanted < applied)
+    };
     let sizes = referenced.formed_members.iter().filter_map(|member| {
         let size = quantity::bytes(member.status.as_ref()?.db_size.as_ref()?).ok()?;
         Some((size, member))
     });
     match sizes.max_by_key(|(size, _)| *size) {
-        Some((size, member)) if size >= wanted => Err(too_low(member, size, wanted)),
+        Some((size, member)) if size >= wanted && is_lowered() => Err(too_low(member, size, wanted)),
         _ => Ok(()),
     }
 }
