@@ -26,13 +26,12 @@ use api::{
     names,
     v1alpha1::{Condition, Etcd, EtcdMember},
 };
-use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{
     Api, Client, Resource as _, ResourceExt as _,
     api::{DeleteParams, ListParams, PropagationPolicy},
     runtime::controller::Action,
 };
-use operator::{RequestError, children, finalizers, reconcile::Guarded, request_error};
+use operator::{RequestError, cache::Cache, children, finalizers, reconcile::Guarded, request_error};
 use service::{clock, error_chain};
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -44,7 +43,7 @@ use crate::{
         context::StepContext,
         diagnose::{Diagnosis, diagnose},
         read::{backup_secrets::read_backup_secrets, dereference::is_recorded, pods::list_pods},
-        write::{claims::delete_all_claims, protected_secrets::release_secrets},
+        write::{Child, claims::delete_all_claims, protected_secrets::release_secrets},
     },
     report::{status::ReconcileOutcome, write_status},
 };
@@ -65,13 +64,12 @@ const ORPHAN_FINALIZER: &str = "orphan";
 pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action, ReconcileError> {
     let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
 
-    let set = ctx.caches.stateful_sets.get(&namespace, &name);
-    if keeps_children(ctx.client(), etcd, set.as_deref()).await? {
+    if keeps_children(ctx, etcd).await? {
         remove_finalizers(ctx, etcd).await?;
         info!("deleted; its children stay");
         return Ok(Action::await_change());
     }
-    if let Some(set) = set {
+    if let Some(set) = ctx.caches.stateful_sets.get(&namespace, &name) {
         if set.meta().deletion_timestamp.is_none() {
             // If the whole namespace is deleted, Kubernetes deletes the StatefulSet itself, without waiting for this.
             let leaving = foreign_voters::leave(ctx, etcd).await?;
@@ -185,23 +183,38 @@ async fn remove_finalizers(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), Requ
 }
 
 /// Whether the Etcd was deleted with `--cascade=orphan`. Kubernetes may have orphaned the children and removed its
-/// finalizer already, so a StatefulSet without an owner counts too.
-async fn keeps_children(
-    client: &Client,
-    etcd: &Etcd,
-    set: Option<&Guarded<StatefulSet>>,
-) -> Result<bool, RequestError> {
+/// finalizer already, so a child without an owner counts too.
+async fn keeps_children(ctx: StepContext<'_>, etcd: &Etcd) -> Result<bool, RequestError> {
     if etcd.finalizers().iter().any(|name| name == ORPHAN_FINALIZER) {
         return Ok(true);
     }
-    let Some(set) = set.filter(|set| set.meta().deletion_timestamp.is_none()) else {
-        return Ok(false);
-    };
-    // The cached StatefulSet may still have its owner reference.
-    let api = Api::<StatefulSet>::namespaced(client.clone(), &set.namespace_any());
-    let live = api.get_metadata_opt(&set.name_any()).await;
-    let live = live.map_err(request_error("read the StatefulSet"))?;
-    Ok(live.is_some_and(|set| children::controller_of(&set).is_none()))
+    let (client, caches) = (ctx.client(), ctx.caches);
+    match is_orphaned(client, &caches.stateful_sets, etcd, names::stateful_set).await? {
+        Some(is_orphaned) => Ok(is_orphaned),
+        // This deletion has removed the StatefulSet, so it cascades.
+        None if etcd.has_reported_deletion() => Ok(false),
+        // The members also run without a StatefulSet while that is created again for other volumes.
+        None => Ok(is_orphaned(client, &caches.config_maps, etcd, names::config_map).await? == Some(true)),
+    }
+}
+
+/// Whether a child of the Etcd has lost its owner. `None` if the child is missing or terminating.
+async fn is_orphaned<K: Child>(
+    client: &Client,
+    cache: &Cache<K>,
+    etcd: &Etcd,
+    name: fn(&str) -> String,
+) -> Result<Option<bool>, RequestError> {
+    let (namespace, name) = (etcd.namespace_any(), name(&etcd.name_any()));
+    let cached = cache.get(&namespace, &name);
+    if cached.is_none_or(|child| child.meta().deletion_timestamp.is_some()) {
+        return Ok(None);
+    }
+    // The cached child may still have its owner reference.
+    let api = Api::<K>::namespaced(client.clone(), &namespace);
+    let live = api.get_metadata_opt(&name).await;
+    let live = live.map_err(request_error(format!("read {} {name}", K::kind(&()))))?;
+    Ok(live.map(|child| children::controller_of(&child).is_none()))
 }
 
 /// Deletes pods whose StatefulSet was deleted to enlarge its volumes. Returns whether any still exist.

@@ -9,7 +9,8 @@
 //!   longer wanted would stay, because the object still contains all the others.
 //! - The cache isn't known to lag behind this applier's last write. Otherwise a stale read could hide a difference.
 //!
-//! An object without a controller is only adopted for an owner that the API server still has, and isn't deleting.
+//! An object without a controller is only adopted for an owner that the API server still has, and isn't deleting. The
+//! cache may not show yet that an object has lost its controller, so the update of a child has an optimistic lock.
 //!
 //! # Example
 //!
@@ -17,27 +18,34 @@
 //! reverted at once. The cache still has version 7, which matches the wanted A in its fields and its hash. The applier
 //! knows that it has written version 8, so it applies A anyway.
 
+mod comparison;
 mod recent_writes;
 
 use std::{fmt::Debug, sync::Arc};
 
+use api::Namespaced;
 pub use api::labels::annotation::APPLIED_HASH;
-use api::{Namespaced, quantity};
 use kube::{
     Api, Client, Resource, ResourceExt as _,
     api::{ObjectMeta, Patch, PatchParams},
-    core::NamespaceResourceScope,
+    core::{NamespaceResourceScope, PartialObjectMetaExt as _},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 use tracing::warn;
 
-use self::recent_writes::{CacheState, RecentWrites};
+use self::{
+    comparison::{contains, status_differs},
+    recent_writes::{CacheState, RecentWrites},
+};
 use crate::owner::{controller_of, is_controller_deleted};
 
 /// No object has this resource version: etcd begins with revision 1, and its first write makes revision 2.
 pub const VERSION_OF_NONE: &str = "1";
+
+/// How often the update of a child is repeated after a conflict. Others write its status, which also makes a new version.
+const CONFLICT_RETRIES: usize = 5;
 
 /// An object couldn't be applied.
 #[derive(Debug, thiserror::Error)]
@@ -71,9 +79,9 @@ impl ApplyError {
         matches!(&**source, kube::Error::Api(status) if status.code == 404)
     }
 
-    /// Whether the object has changed since it was read.
+    /// Whether the object has changed since it was read, or was created meanwhile.
     pub fn is_conflict(&self) -> bool {
-        matches!(self, Self::Request { source, .. } if matches!(&**source, kube::Error::Api(status) if status.is_conflict()))
+        matches!(self, Self::Request { source, .. } if matches!(&**source, kube::Error::Api(status) if status.code == 409))
     }
 
     fn request<K: Applicable>(object: &K, source: kube::Error) -> Self {
@@ -165,8 +173,8 @@ impl Applier {
         patch["metadata"]["resourceVersion"] = Value::from(VERSION_OF_NONE);
         match self.patch(wanted, &patch).await {
             Ok(_) => Ok(true),
-            Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
-            Err(source) => Err(ApplyError::request(wanted, source)),
+            Err(error) if error.is_conflict() => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
@@ -181,13 +189,11 @@ impl Applier {
         {
             return Ok(Change::None);
         }
-        if live.is_some_and(|live| controller_of(live).is_none()) {
-            self.check_adoption(wanted).await?;
-        }
-        let stored = self.patch(wanted, &patch).await;
-        let version = stored
-            .map_err(|source| ApplyError::request(wanted, source))?
-            .resource_version();
+        let stored = match live {
+            Some(live) if controller_of(wanted).is_some() => self.update_child(wanted, patch, live).await?,
+            _ => self.patch(wanted, &patch).await?,
+        };
+        let version = stored.resource_version();
         Ok(match live {
             None => Change::Created,
             // A mutating webhook, such as Gardener's for high availability, can make the stored object differ
@@ -197,11 +203,40 @@ impl Applier {
         })
     }
 
+    /// Applies `patch` only to a version of the object that has a controller, or may be adopted.
+    async fn update_child<K: Applicable>(
+        &self,
+        wanted: &K,
+        mut patch: Value,
+        cached: &K,
+    ) -> Result<K, ApplyError> {
+        let api = Api::<K>::namespaced(self.client.clone(), &wanted.namespace_any());
+        let mut seen = cached.meta().clone().into_response_partial::<K>();
+        let mut retries = 0;
+        loop {
+            if controller_of(&seen).is_none() {
+                self.check_adoption(wanted).await?;
+            }
+            if let Some(version) = seen.resource_version() {
+                patch["metadata"]["resourceVersion"] = Value::from(version);
+            }
+            match self.patch(wanted, &patch).await {
+                Err(error) if error.is_conflict() && retries < CONFLICT_RETRIES => retries += 1,
+                result => return result,
+            }
+            let stored = api.get_metadata_opt(&wanted.name_any()).await;
+            // If the object is gone, the next attempt creates it, whatever the version.
+            seen = stored
+                .map_err(|source| ApplyError::request(wanted, source))?
+                .unwrap_or(seen);
+        }
+    }
+
     /// Reads the controller of `wanted` from the API server, and fails if it is deleted.
     ///
     /// After a deletion with `--cascade=orphan`, the caches race: a child may show that it was released before its
     /// owner shows the deletion. If the child were adopted again, it would be deleted with the owner after all.
-    async fn check_adoption<K: Applicable>(&self, wanted: &K) -> Result<(), ApplyError> {
+    pub async fn check_adoption<K: Applicable>(&self, wanted: &K) -> Result<(), ApplyError> {
         match is_controller_deleted(&self.client, wanted).await {
             Ok(false) => Ok(()),
             Ok(true) => Err(ApplyError::OwnerDeleted {
@@ -212,12 +247,13 @@ impl Applier {
         }
     }
 
-    async fn patch<K: Applicable>(&self, object: &K, patch: &Value) -> kube::Result<K> {
+    async fn patch<K: Applicable>(&self, object: &K, patch: &Value) -> Result<K, ApplyError> {
         let api = Api::<K>::namespaced(self.client.clone(), &object.namespace_any());
         let params = PatchParams::apply(self.manager).force();
         let stored = api
             .patch(&object.name_any(), &params, &Patch::Apply(patch))
-            .await?;
+            .await
+            .map_err(|source| ApplyError::request(object, source))?;
         self.writes.record(&stored);
         Ok(stored)
     }
@@ -324,114 +360,11 @@ fn add_type_and_hash(wanted: &mut Value, api_version: &str, kind: &str) {
     metadata["annotations"][APPLIED_HASH] = Value::from(hash);
 }
 
-/// Fields of containers and claims whose values are quantities. The API server normalizes them: `1000m`
-/// becomes `1`.
-const QUANTITY_FIELDS: [&str; 2] = ["limits", "requests"];
-
-/// Whether `live` contains everything that is wanted. It may have more: defaults, and fields of other
-/// managers.
-fn contains(live: &Value, wanted: &Value) -> bool {
-    match (live, wanted) {
-        (_, Value::Null) => true,
-        (Value::Object(live), Value::Object(wanted)) => {
-            wanted.iter().all(|(key, wanted)| match live.get(key) {
-                None => is_empty(wanted),
-                Some(live) if QUANTITY_FIELDS.contains(&key.as_str()) => contains_quantities(live, wanted),
-                Some(live) => contains(live, wanted),
-            })
-        }
-        (Value::Array(live), Value::Array(wanted)) => {
-            live.len() == wanted.len()
-                && live
-                    .iter()
-                    .zip(wanted)
-                    .all(|(live, wanted)| contains(live, wanted))
-        }
-        _ => live == wanted,
-    }
-}
-
-fn contains_quantities(live: &Value, wanted: &Value) -> bool {
-    let (Value::Object(live), Value::Object(wanted)) = (live, wanted) else {
-        return contains(live, wanted);
-    };
-    wanted.iter().all(|(key, wanted)| match (live.get(key), wanted) {
-        (Some(Value::String(live)), Value::String(wanted)) => quantity::is_equal(live, wanted),
-        (live, wanted) => live == Some(wanted),
-    })
-}
-
-/// Whether a value means the same as a missing field. The API server drops empty maps and lists.
-fn is_empty(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::Object(map) => map.values().all(is_empty),
-        Value::Array(values) => values.is_empty(),
-        _ => false,
-    }
-}
-
-/// Whether any of the `owned` fields of the status differs. Several controllers write `conditions`, so only the types
-/// in `wanted` are compared there.
-fn status_differs(live: &Value, wanted: &Value, owned: &[&str]) -> bool {
-    owned.iter().any(|field| {
-        let (live, wanted) = (live.get(field), wanted.get(field));
-        match (*field, live, wanted) {
-            (_, None, Some(wanted)) => !is_empty(wanted),
-            ("conditions", Some(Value::Array(live)), Some(Value::Array(wanted))) => {
-                wanted.iter().any(|wanted| {
-                    !live
-                        .iter()
-                        .any(|live| live.get("type") == wanted.get("type") && contains(live, wanted))
-                })
-            }
-            (_, None, None) | ("conditions", Some(_), None) => false,
-            (_, Some(live), None) => !is_empty(live),
-            (_, Some(live), Some(wanted)) => live != wanted,
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn ignores_fields_that_others_add() {
-        let wanted = json!({"spec": {"ports": [{"port": 1}], "labels": {}, "gone": null}});
-        let live =
-            json!({"spec": {"ports": [{"port": 1, "protocol": "TCP"}], "clusterIP": "x"}, "status": {}});
-        assert!(contains(&live, &wanted));
-    }
-
-    #[test]
-    fn detects_drift() {
-        let wanted = json!({"spec": {"replicas": 3, "ports": [{"port": 1}]}});
-        for live in [
-            json!({"spec": {"replicas": 2, "ports": [{"port": 1}]}}),
-            json!({"spec": {"replicas": 3, "ports": [{"port": 1}, {"port": 2}]}}),
-            json!({"spec": {"replicas": 3}}),
-        ] {
-            assert!(!contains(&live, &wanted), "{live}");
-        }
-    }
-
-    /// Otherwise a normalized quantity would be applied again in every reconcile.
-    #[test]
-    fn compares_quantities_by_value() {
-        let resources = |cpu: &str, memory: &str| json!({"containers": [{"resources": {"limits": {"memory": memory}, "requests": {"cpu": cpu}}}]});
-        let wanted = resources("0.5", "1024Mi");
-        assert!(contains(&resources("500m", "1Gi"), &wanted));
-        assert!(!contains(&resources("400m", "1Gi"), &wanted));
-        assert!(!contains(
-            &json!({"containers": [{"resources": {"requests": {"cpu": "500m"}}}]}),
-            &wanted
-        ));
-        let text = |text: &str| json!({"data": {"cpu": text}});
-        assert!(!contains(&text("500m"), &text("0.5")), "not a quantity");
-    }
 
     /// Only an apply removes the field from the live object.
     #[test]
@@ -446,28 +379,6 @@ mod tests {
         let mut same = json!({"metadata": {}, "data": {"a": "1"}});
         add_type_and_hash(&mut same, "v1", "ConfigMap");
         assert!(contains(&new, &same));
-    }
-
-    #[test]
-    fn compares_only_owned_fields_of_the_status() {
-        let live = json!({
-            "ready": true, "lastErrors": [{"code": "x"}],
-            "conditions": [{"type": "Ready", "status": "True"}, {"type": "Other", "status": "False"}],
-        });
-        let same = json!({"ready": true, "conditions": [{"type": "Ready", "status": "True"}]});
-        assert!(!status_differs(&live, &same, &["ready", "conditions"]));
-        assert!(
-            status_differs(&live, &same, &["ready", "lastErrors"]),
-            "old errors must be removed"
-        );
-        let other = json!({"ready": true, "conditions": [{"type": "Ready", "status": "False"}]});
-        assert!(status_differs(&live, &other, &["conditions"]));
-        assert!(!status_differs(&live, &json!({}), &["conditions"]));
-        assert!(!status_differs(
-            &json!({}),
-            &json!({"lastErrors": []}),
-            &["lastErrors"]
-        ));
     }
 
     /// Otherwise the controller would take each reconcile for a change, and never end a requested one.

@@ -12,7 +12,7 @@ use kube::{
 use serde::de::DeserializeOwned;
 use tracing::info;
 
-pub use crate::owner::{controller_of, is_controlled_by};
+pub use crate::owner::{controller_of, is_controlled_by, is_controller_deleted};
 use crate::{
     apply::Applicable,
     cache::{Cache, Cacheable},

@@ -20,7 +20,7 @@ pub fn is_controlled_by(object: &impl Resource, owner: &impl Resource) -> bool {
 }
 
 /// Asks the API server whether the controller that `object` names is gone, or is being deleted.
-pub(crate) async fn is_controller_deleted(client: &Client, object: &impl Resource) -> kube::Result<bool> {
+pub async fn is_controller_deleted(client: &Client, object: &impl Resource) -> kube::Result<bool> {
     let Some(owner) = controller_of(object) else {
         return Ok(false);
     };

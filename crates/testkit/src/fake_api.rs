@@ -190,7 +190,10 @@ impl Server {
     fn apply(&self, path: &str, query: &str, wanted: &Value) -> (u16, Value) {
         let (mut wanted, object) = (wanted.clone(), path.trim_end_matches("/status"));
         let metadata = wanted["metadata"].as_object_mut().unwrap();
-        if metadata.remove("resourceVersion").is_some() && self.objects.lock().unwrap().contains_key(object) {
+        if let Some(expected) = metadata.remove("resourceVersion")
+            && let Some(live) = self.objects.lock().unwrap().get(object)
+            && live["metadata"]["resourceVersion"] != expected
+        {
             return status(409);
         }
         let mut applied = self.applied.lock().unwrap();

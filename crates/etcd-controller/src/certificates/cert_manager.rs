@@ -125,6 +125,11 @@ pub(crate) async fn own_secret(
     let Some(owner) = missing_owner(secret, certificate) else {
         return Ok(false);
     };
+    // A deletion with `--cascade=orphan` may have released the Secret, which must then stay.
+    let is_deleted = children::is_controller_deleted(client, certificate).await;
+    if is_deleted.map_err(request_error(format!("read {} {}", owner.kind, owner.name)))? {
+        return Ok(false);
+    }
     let owner = OwnerReference {
         controller: None,
         block_owner_deletion: None,

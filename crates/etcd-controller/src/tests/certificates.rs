@@ -12,7 +12,10 @@ use k8s_openapi::ByteString;
 use service::Retry;
 
 use super::*;
-use crate::pki::{Authority, CertificateSpec, CertifiedKey, Usage, cert_manager::Certificate};
+use crate::{
+    certificates::cert_manager::own_secret,
+    pki::{Authority, CertificateSpec, CertifiedKey, Usage, cert_manager::Certificate},
+};
 
 const PORTS: [&str; 2] = ["clientUrlTls", "peerUrlTls"];
 
@@ -379,6 +382,24 @@ async fn certificates_are_requested_from_an_issuer() {
     server.put::<Etcd>(manifest);
     reconcile(&server, "main", Config::default()).await.unwrap();
     assert!(server.get::<Certificate>("main-issued-peer").is_none());
+}
+
+/// A deletion with `--cascade=orphan` releases the Secret, and the members go on using it.
+#[tokio::test]
+async fn an_issued_secret_does_not_get_a_deleted_owner() {
+    const NAME: &str = "main-issued-peer";
+    let server = Server::new();
+    let mut manifest = etcd("main", 3);
+    manifest["spec"]["etcd"] = json!({"peerUrlTls": {"issuerRef": {"name": "ca"}}});
+    server.put::<Etcd>(manifest);
+    assert_eq!(refused(&server, "main").await.0, "CertificatePending");
+    store_issued(&server, NAME, &Authority::create().unwrap());
+    server.remove::<Etcd>("main");
+
+    let (secret, certificate) = (server.get(NAME).unwrap(), server.get(NAME).unwrap());
+    own_secret(&server.client(), &secret, &certificate).await.unwrap();
+
+    assert_eq!(server.get::<Secret>(NAME).unwrap().owner_references(), []);
 }
 
 /// Otherwise a client of the old Etcd could read the data of the new one.

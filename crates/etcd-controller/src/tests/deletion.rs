@@ -1,5 +1,7 @@
 //! The deletion of an Etcd.
 
+use operator::apply::Applier;
+
 use super::*;
 
 #[tokio::test]
@@ -94,5 +96,59 @@ async fn a_stale_etcd_does_not_adopt_the_children_that_its_deletion_has_released
         let set: StatefulSet = server.get("main").unwrap();
         assert_eq!(set.owner_references(), [], "{result:?}");
         assert!(result.is_err());
+    }
+}
+
+/// The StatefulSet is deleted and created again to change its volumes, and its pods run without an owner meanwhile.
+#[tokio::test]
+async fn a_deletion_that_orphans_keeps_the_members_while_their_stateful_set_is_missing() {
+    for (is_orphaned, members_left) in [(true, 1), (false, 0)] {
+        let server = Server::new();
+        server.put::<Etcd>(etcd("main", 1));
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        server.remove::<StatefulSet>("main");
+        let stale = controller(&server, Config::default(), Arc::default()).await;
+
+        let deleted = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
+        server.patch::<Etcd>("main", &deleted);
+        if is_orphaned {
+            let released = json!({"metadata": {"ownerReferences": []}});
+            server.patch::<ConfigMap>(&api::names::config_map("main"), &released);
+        }
+        stale
+            .reconcile(Arc::new(server.get("main").unwrap()))
+            .await
+            .unwrap();
+
+        assert_eq!(server.list::<EtcdMember>().len(), members_left);
+    }
+}
+
+/// The cache lacks the last version of the child, which may or may not have lost its owner.
+#[tokio::test]
+async fn an_update_from_a_stale_cache_does_not_adopt_a_released_child() {
+    for is_released in [false, true] {
+        let server = Server::new();
+        server.put::<Etcd>(etcd("main", 1));
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        let mut wanted: StatefulSet = server.get("main").unwrap();
+        wanted.labels_mut().insert("edited".to_owned(), String::new());
+        let mut cached: StatefulSet = server.get("main").unwrap();
+        let mut stored = cached.clone();
+        cached.metadata.resource_version = Some("7".to_owned());
+        stored.metadata.resource_version = Some("8".to_owned());
+        if is_released {
+            stored.owner_references_mut().clear();
+            server.remove::<Etcd>("main");
+        }
+        server.put::<StatefulSet>(json!(stored));
+
+        let result = Applier::new(server.client(), "test")
+            .apply(&wanted, Some(&cached))
+            .await;
+
+        let set: StatefulSet = server.get("main").unwrap();
+        assert_eq!(set.owner_references(), stored.owner_references());
+        assert_eq!(set.labels().contains_key("edited"), !is_released, "{result:?}");
     }
 }

@@ -71,6 +71,22 @@ async fn claims_are_enlarged_and_the_stateful_set_is_created_again() {
     assert_eq!(status.last_operation.unwrap().state.as_str(), "Succeeded");
 }
 
+/// After `--cascade=orphan`, Kubernetes would collect the new StatefulSet with the pods that were meant to stay.
+#[tokio::test]
+async fn the_stateful_set_is_not_created_again_for_a_deleted_etcd() {
+    let server = with_volume().await;
+    want(&server, "20Gi", 1);
+    let stale: Etcd = server.get("main").unwrap();
+    let deleted = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
+    server.patch::<Etcd>("main", &deleted);
+
+    // The first reconcile deletes the StatefulSet, and the second finds none.
+    for _ in 0..2 {
+        let result = reconcile_as(&server, stale.clone(), Config::default()).await;
+        assert_eq!(size_of_new_volumes(&server), None, "{result:?}");
+    }
+}
+
 /// The change of the spec is unfinished, and the StatefulSet is created again for it.
 #[tokio::test]
 async fn an_update_of_druid_waits_although_volumes_cannot_grow() {

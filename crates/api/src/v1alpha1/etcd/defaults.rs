@@ -13,7 +13,7 @@ use crate::{
     duration::{GoDuration, InvalidDuration},
     quantity::{self, InvalidQuantity},
     schedule::{CronSchedule, InvalidSchedule, Schedule},
-    v1alpha1::{StoreProvider, StoreSpec, UnknownStoreProvider},
+    v1alpha1::{LastOperationType, StoreProvider, StoreSpec, UnknownStoreProvider},
 };
 
 fn quantity_or(value: Option<&Quantity>, default: u64) -> Result<u64, InvalidQuantity> {
@@ -128,6 +128,15 @@ impl Etcd {
     /// The recovery that has locked this Etcd.
     pub fn recovery(&self) -> Option<&super::Recovery> {
         self.status.as_ref()?.recovery.as_ref()
+    }
+
+    /// Whether the status shows that the children are being deleted. A deletion that orphans them is never reported.
+    pub fn has_reported_deletion(&self) -> bool {
+        let operation = self
+            .status
+            .as_ref()
+            .and_then(|status| status.last_operation.as_ref());
+        operation.is_some_and(|operation| operation.type_ == LastOperationType::Delete)
     }
 
     /// A condition in its status.

@@ -26,7 +26,7 @@ use api::{
     labels::annotation::REMOVE_OLD_MEMBERS,
     names,
     quorum::majority,
-    v1alpha1::{BootstrapMember, Etcd, EtcdMember, LastOperationType},
+    v1alpha1::{BootstrapMember, Etcd, EtcdMember},
     voters,
 };
 use jiff::{SignedDuration, Timestamp};
@@ -89,10 +89,7 @@ fn with_advice(etcd: &Etcd, cause: &str) -> String {
 /// it starts anew for each outage, and a voter may restart late in a long deletion. If the status doesn't show the
 /// deletion, for example because it can't be written, the timeout counts from the deletion timestamp.
 fn awaits_answer(etcd: &Etcd, now: Timestamp) -> bool {
-    let of_deletion = etcd.status.as_ref().filter(|status| {
-        let operation = status.last_operation.as_ref();
-        operation.is_some_and(|operation| operation.type_ == LastOperationType::Delete)
-    });
+    let of_deletion = etcd.status.as_ref().filter(|_| etcd.has_reported_deletion());
     let since = of_deletion.map_or(etcd.metadata.deletion_timestamp.as_ref(), |status| {
         let error = status
             .last_errors

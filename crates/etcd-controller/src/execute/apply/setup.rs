@@ -135,6 +135,7 @@ pub(crate) async fn rewrite_set(ctx: StepContext<'_>, set: StatefulSet) -> Resul
 async fn rewrite<K: Child>(ctx: StepContext<'_>, mut object: K) -> Result<(), ReconcileError> {
     // With the old hash, the next apply of the spec would take the object for unchanged, and be skipped.
     object.annotations_mut().remove(APPLIED_HASH);
+    let live = object.clone();
     let read = std::mem::take(Resource::meta_mut(&mut object));
     *object.meta_mut() = ObjectMeta {
         name: read.name,
@@ -144,7 +145,7 @@ async fn rewrite<K: Child>(ctx: StepContext<'_>, mut object: K) -> Result<(), Re
         owner_references: read.owner_references,
         ..ObjectMeta::default()
     };
-    let applied = ctx.operator.applier.apply(&object, None).await;
+    let applied = ctx.operator.applier.apply(&object, Some(&live)).await;
     applied
         .map(drop)
         .map_err(|error| ReconcileError::Child(error.into()))

@@ -6,14 +6,13 @@ use api::{Namespaced, v1alpha1::Etcd};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::{
     Api, ResourceExt as _,
-    api::{DeleteParams, Preconditions, PropagationPolicy},
+    api::PropagationPolicy,
     runtime::wait::{await_condition, conditions::is_deleted},
 };
 use operator::{
     Context, RequestError,
     apply::{APPLIED_HASH, Change},
-    children::Deletion,
-    request_error,
+    children::{Deletion, delete_with},
 };
 use serde_json::json;
 use tokio::time::timeout;
@@ -24,6 +23,7 @@ use crate::{
         cluster::{Layout, Storage},
         compat,
         error::ChildError,
+        operation::observed_generation,
         pending_update,
     },
     objects::{
@@ -65,19 +65,24 @@ pub(super) async fn write(
     etcd: &Etcd,
     wanted: &StatefulSet,
 ) -> Result<(String, Change), ChildError> {
-    if let Some(existing) = ctx.caches.stateful_set(etcd) {
+    let existing = ctx.caches.stateful_set(etcd);
+    let mut is_created_again = existing.is_none() && observed_generation(etcd).is_some();
+    if let Some(existing) = existing {
         if let Some(fields) = compat::end_of_rolling_updates(&existing) {
             let action = "end the rolling updates of the StatefulSet";
             patch(ctx.client(), &*existing, &fields, action).await?;
         }
         // Only delete it for the volumes of the spec. Other ones may come from a stale cache, and the API server
         // refuses their apply.
-        if storage(wanted) != storage(&existing)
-            && storage(wanted) == Storage::wanted_by(&etcd.spec).ok()
-            && let Deletion::Pending = delete_without_pods(ctx.operator, &existing).await?
-        {
+        is_created_again =
+            storage(wanted) != storage(&existing) && storage(wanted) == Storage::wanted_by(&etcd.spec).ok();
+        if is_created_again && delete_without_pods(ctx.operator, &existing).await? == Deletion::Pending {
             return Err(ChildError::PredecessorLeft(kind_and_name(wanted)));
         }
+    }
+    if is_created_again {
+        // The new StatefulSet adopts the running pods, so they would be deleted with its owner.
+        ctx.operator.applier.check_adoption(wanted).await?;
     }
     apply_child(ctx.operator, &ctx.caches.stateful_sets, wanted).await
 }
@@ -98,27 +103,14 @@ pub(crate) async fn hand_back(ctx: StepContext<'_>, set: &StatefulSet) -> Result
 /// Deletes the StatefulSet, leaves its pods running, and waits up to [`DELETION_TIMEOUT`] until it is gone.
 async fn delete_without_pods(context: &Context, existing: &StatefulSet) -> Result<Deletion, RequestError> {
     let (name, uid) = (existing.name_any(), existing.uid().unwrap_or_default());
-    let params = DeleteParams {
-        propagation_policy: Some(PropagationPolicy::Orphan),
-        preconditions: Some(Preconditions {
-            uid: existing.uid(),
-            resource_version: None,
-        }),
-        ..DeleteParams::default()
-    };
     info!(name, "creating the StatefulSet again for other volumes");
-    let api = |client| Api::<StatefulSet>::namespaced(client, &existing.namespace_any());
-    match api(context.client.clone()).delete(&name, &params).await {
-        // A finalizer keeps the StatefulSet until its pods are orphaned.
-        Ok(answer) if answer.as_ref().left().is_some() => {
-            let gone = await_condition(api(context.watch_client.clone()), &name, is_deleted(&uid));
-            match timeout(DELETION_TIMEOUT, gone).await {
-                Ok(Ok(_)) => Ok(Deletion::Done),
-                _ => Ok(Deletion::Pending),
-            }
-        }
-        Ok(_) => Ok(Deletion::Done),
-        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(Deletion::Done),
-        Err(error) => Err(request_error("delete the StatefulSet without its pods")(error)),
+    if delete_with(&context.client, existing, PropagationPolicy::Orphan).await? == Deletion::Done {
+        return Ok(Deletion::Done);
+    }
+    // A finalizer keeps the StatefulSet until its pods are orphaned.
+    let api = Api::<StatefulSet>::namespaced(context.watch_client.clone(), &existing.namespace_any());
+    match timeout(DELETION_TIMEOUT, await_condition(api, &name, is_deleted(&uid))).await {
+        Ok(Ok(_)) => Ok(Deletion::Done),
+        _ => Ok(Deletion::Pending),
     }
 }
