@@ -1,29 +1,41 @@
 //! Server-side apply on a real API server.
 
+use e2e::namespace::WAIT_TIMEOUT;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Service};
 use kube::{
-    Api, Client, ResourceExt as _,
+    Api, Client, Resource as _, ResourceExt as _,
     api::{DeleteParams, PostParams},
+    runtime::wait::await_condition,
 };
-use operator::apply::{Applier, Change};
+use operator::apply::{Applier, ApplyError, Change};
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 fn config(namespace: &str, data: &Value) -> serde_json::Result<ConfigMap> {
     serde_json::from_value(json!({"metadata": {"name": "a", "namespace": namespace}, "data": data}))
+}
+
+async fn new_namespace() -> anyhow::Result<(Client, String)> {
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    let client = Client::try_default().await?;
+    let namespaces = Api::<Namespace>::all(client.clone());
+    let namespace = serde_json::from_value(json!({"metadata": {"generateName": "operator-test-"}}))?;
+    let namespace = namespaces.create(&PostParams::default(), &namespace).await?;
+    Ok((client, namespace.name_any()))
+}
+
+async fn delete_namespace(client: Client, name: &str) -> anyhow::Result<()> {
+    Api::<Namespace>::all(client)
+        .delete(name, &DeleteParams::default())
+        .await?;
+    Ok(())
 }
 
 /// An object that isn't in a cache may exist all the same. It isn't changed, and one request finds that out.
 #[tokio::test]
 #[ignore = "needs the API server of the dev cluster"]
 async fn creates_only_what_does_not_exist() -> anyhow::Result<()> {
-    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let client = Client::try_default().await?;
-    let namespaces = Api::<Namespace>::all(client.clone());
-    let namespace = serde_json::from_value(json!({"metadata": {"generateName": "operator-test-"}}))?;
-    let namespace = namespaces
-        .create(&PostParams::default(), &namespace)
-        .await?
-        .name_any();
+    let (client, namespace) = new_namespace().await?;
     let api = Api::<ConfigMap>::namespaced(client.clone(), &namespace);
     let applier = Applier::new(client.clone(), "tests");
 
@@ -52,6 +64,43 @@ async fn creates_only_what_does_not_exist() -> anyhow::Result<()> {
     let service: Service = serde_json::from_value(service)?;
     assert!(applier.create(&service).await?);
     assert!(!applier.create(&service).await?);
-    namespaces.delete(&namespace, &DeleteParams::default()).await?;
-    Ok(())
+    delete_namespace(client, &namespace).await
+}
+
+/// `stale` is the child as a lagging cache has it: without its later versions, and so with its owner.
+#[tokio::test]
+#[ignore = "needs the API server of the dev cluster"]
+async fn a_stale_child_is_updated_until_its_owner_orphans_it() -> anyhow::Result<()> {
+    let (client, namespace) = new_namespace().await?;
+    let api = Api::<ConfigMap>::namespaced(client.clone(), &namespace);
+    let applier = Applier::new(client.clone(), "tests");
+    let owner = serde_json::from_value(json!({"metadata": {"name": "owner"}}))?;
+    let owner = api.create(&PostParams::default(), &owner).await?;
+    let child = |value: &str| {
+        let mut child = config(&namespace, &json!({"a": value}))?;
+        child
+            .owner_references_mut()
+            .extend(owner.controller_owner_ref(&()));
+        anyhow::Ok(child)
+    };
+    assert!(applier.create(&child("first")?).await?);
+    let stale = api.get("a").await?;
+
+    api.delete("a", &DeleteParams::default()).await?;
+    for value in ["after a deletion", "after a conflict"] {
+        applier.apply(&child(value)?, Some(&stale)).await?;
+        assert_eq!(api.get("a").await?.data, child(value)?.data);
+    }
+
+    // Owner and child are of one kind, so the garbage collector sees the child before this deletion.
+    api.delete("owner", &DeleteParams::orphan()).await?;
+    let is_gone = |owner: Option<&ConfigMap>| owner.is_none();
+    timeout(WAIT_TIMEOUT, await_condition(api.clone(), "owner", is_gone)).await??;
+    let refused = applier.apply(&child("after the release")?, Some(&stale)).await;
+    assert!(
+        matches!(refused, Err(ApplyError::OwnerDeleted { .. })),
+        "{refused:?}"
+    );
+    assert_eq!(api.get("a").await?.owner_references(), []);
+    delete_namespace(client, &namespace).await
 }
