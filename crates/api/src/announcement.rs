@@ -8,11 +8,19 @@ use jiff::Timestamp;
 use crate::{
     annotations::RecoveryOrder,
     conditions::member,
-    v1alpha1::{EtcdMember, find_condition},
+    v1alpha1::{Condition, EtcdMember, EtcdMemberStatus, find_condition},
 };
 
 /// An announcement explains a stop only if the two are less than this far apart.
 const VALIDITY: Duration = Duration::from_mins(2);
+
+impl EtcdMemberStatus {
+    /// The condition by which the steward says that it restarts its etcd, or is about to. `None` also while the member
+    /// waits for its turn or refuses the restart, because its etcd keeps running then.
+    pub fn restart(&self) -> Option<&Condition> {
+        find_condition(&self.conditions, member::RESTARTING).filter(|restart| restart.is_true())
+    }
+}
 
 /// Why Druid has stopped a member, or hasn't started it yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,12 +46,7 @@ impl AnnouncedStop {
         if orders.recovery != RecoveryOrder::None {
             return Some(Self::Recovery);
         }
-        let restart = record
-            .status
-            .as_ref()
-            .and_then(|status| find_condition(&status.conditions, member::RESTARTING))
-            .filter(|restart| restart.is_true());
-        match restart {
+        match record.status.as_ref().and_then(EtcdMemberStatus::restart) {
             Some(restart) if restart.reason == member::DRAINED => Some(Self::Drain),
             Some(_) => Some(Self::Restart),
             None => is_close(orders.pod_replaced_at?, stopped_at?).then_some(Self::Restart),
@@ -55,4 +58,24 @@ impl AnnouncedStop {
 /// their order doesn't count.
 pub fn is_close(one: Timestamp, other: Timestamp) -> bool {
     one.duration_since(other).unsigned_abs() < VALIDITY
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_member_that_waits_for_its_turn_does_not_restart() {
+        for (type_, value, expected) in [
+            ("Restarting", "True", true),
+            ("Restarting", "False", false),
+            ("Ready", "True", false),
+        ] {
+            let status = json!({"conditions": [{"type": type_, "status": value}]});
+            let status: EtcdMemberStatus = from_value(status).unwrap();
+            assert_eq!(status.restart().is_some(), expected, "{type_} {value}");
+        }
+    }
 }

@@ -3,10 +3,7 @@
 
 use std::time::Duration;
 
-use api::{
-    conditions::member as condition,
-    v1alpha1::{Condition, EtcdMember, MemberState, find_condition},
-};
+use api::v1alpha1::{EtcdMember, MemberState};
 use etcd_client::{Member, MemberListResponse, ResponseHeader};
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -103,10 +100,7 @@ async fn query_peer(
         status.observed_config_hash.as_deref() == Some(configured.options.as_str())
             && status.observed_tls_hash.as_deref().unwrap_or_default() == configured.trusted_cas
     });
-    let is_restarting = is_replaced
-        || status.is_some_and(|status| {
-            find_condition(&status.conditions, condition::RESTARTING).is_some_and(Condition::is_true)
-        });
+    let is_restarting = is_replaced || status.is_some_and(|status| status.restart().is_some());
     let mut voters = listed.iter().filter(|member| !member.is_learner());
     Ok(Peer {
         ordinal,

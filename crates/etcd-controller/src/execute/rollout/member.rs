@@ -180,7 +180,7 @@ fn health(pod: &Pod, reported: Option<&EtcdMemberStatus>, now: Timestamp) -> Hea
         .filter(|ready| !ready.is_true());
     // Find out since when the kubelet or the steward has seen the member as not ready.
     let since = match (etcd.ready, not_ready) {
-        (true, None) if reported.is_some_and(|status| is_behind(status) || is_restarting(status)) => {
+        (true, None) if reported.is_some_and(|status| is_behind(status) || status.restart().is_some()) => {
             return Health::Unsettled;
         }
         (true, None) if is_ready(pod) => return Health::Serving,
@@ -265,18 +265,13 @@ fn has_passed(Time(since): &Time, duration: Duration, now: Timestamp) -> bool {
     since.checked_add(duration).is_ok_and(|end| end <= now)
 }
 
-/// Whether the steward restarts etcd for a new configuration, or is about to.
-fn is_restarting(status: &EtcdMemberStatus) -> bool {
-    find_condition(&status.conditions, condition::RESTARTING).is_some_and(Condition::is_true)
-}
-
 /// Whether the member's etcd may restart while another member's pod is replaced: the steward has announced a restart,
 /// or a restart is due and the steward is too old to yield to a rollout.
 pub(super) fn may_restart(record: &EtcdMember) -> bool {
     record.status.as_ref().is_some_and(|status| {
         let running = status.observed_config_hash.as_ref();
         let is_due = running.is_some_and(|hash| !record.wants_config(hash));
-        is_restarting(status) || (is_due && status.lacks(Capability::YieldToRollouts))
+        status.restart().is_some() || (is_due && status.lacks(Capability::YieldToRollouts))
     })
 }
 

@@ -175,11 +175,11 @@ fn watched_part_of_member(member: &Guarded<EtcdMember>) -> impl PartialEq + use<
     let recorded = status.map(|status| (status.cluster_id.is_some(), status.peer_tls_enabled));
     // A rollout waits until members serve, have caught up, and don't restart.
     let serves = status.map(|status| {
-        let is_true = |type_| find_condition(&status.conditions, type_).is_some_and(Condition::is_true);
+        let is_ready = find_condition(&status.conditions, member::READY).is_some_and(Condition::is_true);
         let has_caught_up = status.behind.unwrap_or(0) == 0;
         (
-            is_true(member::READY),
-            is_true(member::RESTARTING),
+            is_ready,
+            status.restart().is_some(),
             has_caught_up,
             status.crash_loop.is_some(),
         )

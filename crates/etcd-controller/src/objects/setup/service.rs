@@ -82,6 +82,7 @@ impl<'a> Members<'a> {
 
 /// The condition by which a steward has announced that it restarts its etcd for other options.
 pub(crate) fn announced_restart(status: &EtcdMemberStatus) -> Option<&Condition> {
-    find_condition(&status.conditions, condition::RESTARTING)
-        .filter(|restart| restart.is_true() && restart.reason == condition::CONFIGURATION_CHANGED)
+    status
+        .restart()
+        .filter(|restart| restart.reason == condition::CONFIGURATION_CHANGED)
 }

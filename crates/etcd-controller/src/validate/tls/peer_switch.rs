@@ -20,9 +20,8 @@
 
 use api::{
     capability::Capability,
-    conditions::member::RESTARTING,
     steward::{ClusterConfig, ClusterMember, etcd_config_hash, etcd_file},
-    v1alpha1::{Condition, Etcd, MemberRole, find_condition},
+    v1alpha1::{Etcd, MemberRole},
 };
 
 use crate::{
@@ -76,8 +75,7 @@ fn all_members_run(referenced: &Referenced, cluster: &ClusterConfig) -> bool {
         let status = record.status.as_ref()?;
         // This guards against a race after a switch was taken back. The member may still report the hash of `Prepared`,
         // but have announced its restart for the switch, or have a record that still asks for it.
-        let restarts = find_condition(&status.conditions, RESTARTING).is_some_and(Condition::is_true);
-        let stays = record.wants_config(&hash) && !restarts;
+        let stays = record.wants_config(&hash) && status.restart().is_none();
         // A member that restarts keeps the scheme that its data has recorded for it. A learner's data may not have that
         // URL yet.
         let votes = status.role != Some(MemberRole::Learner);
@@ -91,9 +89,10 @@ mod tests {
     use std::sync::Arc;
 
     use api::{
+        conditions::member::RESTARTING,
         labels::annotation::WANTED_CONFIG_HASH,
         steward::FILE,
-        v1alpha1::{ConditionStatus, EtcdMember},
+        v1alpha1::{Condition, ConditionStatus, EtcdMember},
     };
     use k8s_openapi::api::core::v1::ConfigMap;
     use serde_json::{Value, json};
