@@ -1,14 +1,15 @@
-//! Reads from a member's record whether Druid has announced that the member stops. The custodian and druidctl both
-//! tell a planned stop from a fault by this.
+//! Reads from a member's record and claim whether Druid has announced that the member stops. The custodian and druidctl
+//! both tell a planned stop from a fault by this.
 
 use std::time::Duration;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
 use crate::{
     annotations::RecoveryOrder,
-    conditions::member,
-    v1alpha1::{Condition, EtcdMember, EtcdMemberStatus, find_condition},
+    conditions::{member, ready},
+    v1alpha1::{Condition, EtcdMember, EtcdMemberStatus, EtcdStatus, find_condition},
 };
 
 /// An announcement explains a stop only if the two are less than this far apart.
@@ -29,6 +30,8 @@ pub enum AnnouncedStop {
     MembershipChange,
     /// The cluster is recovered or rewound.
     Recovery,
+    /// The member gets a new volume, which the others can fill.
+    NewVolume,
     /// The member's clients were sent away for a defragmentation.
     Drain,
     /// The member's pod is replaced, or its etcd restarts.
@@ -38,7 +41,12 @@ pub enum AnnouncedStop {
 impl AnnouncedStop {
     /// The announcement that explains a stop at the time `stopped_at`. That of a pod's replacement stays on the record,
     /// so it explains no stop at another time, or at an unknown one.
-    pub fn of(record: &EtcdMember, stopped_at: Option<Timestamp>) -> Option<Self> {
+    pub fn of(
+        cluster: &EtcdStatus,
+        record: &EtcdMember,
+        claim: Option<&PersistentVolumeClaim>,
+        stopped_at: Option<Timestamp>,
+    ) -> Option<Self> {
         let orders = record.orders();
         if orders.joins_as_learner || orders.leaves {
             return Some(Self::MembershipChange);
@@ -46,12 +54,31 @@ impl AnnouncedStop {
         if orders.recovery != RecoveryOrder::None {
             return Some(Self::Recovery);
         }
+        if claim
+            .zip(stopped_at)
+            .is_some_and(|(claim, at)| is_volume_replaced(cluster, claim, at))
+        {
+            return Some(Self::NewVolume);
+        }
         match record.status.as_ref().and_then(EtcdMemberStatus::restart) {
             Some(restart) if restart.reason == member::DRAINED => Some(Self::Drain),
             Some(_) => Some(Self::Restart),
             None => is_close(orders.pod_replaced_at?, stopped_at?).then_some(Self::Restart),
         }
     }
+}
+
+/// Whether the member with this claim has stopped at the time `at` to get a new volume.
+///
+/// Users of `druidctl replace` may lack the right to write a member's record, so the deletion of the claim is the
+/// announcement. A claim that was deleted long before its pod is an accident, and so is one without a quorum.
+fn is_volume_replaced(cluster: &EtcdStatus, claim: &PersistentVolumeClaim, at: Timestamp) -> bool {
+    let deleted = claim.metadata.deletion_timestamp.as_ref();
+    // Once the old pod is gone, only the new claim shows the replacement.
+    let created = claim.metadata.creation_timestamp.as_ref();
+    let replaced = deleted.or_else(|| created.filter(|created| created.0 >= at));
+    let has_quorum = find_condition(&cluster.conditions, ready::TYPE).is_some_and(Condition::is_true);
+    has_quorum && replaced.is_some_and(|time| is_close(time.0, at))
 }
 
 /// Whether an announcement at one of these times can explain a stop at the other. They come from different clocks, so

@@ -26,7 +26,7 @@ use api::{
 use jiff::Timestamp;
 
 use crate::{
-    cluster::{ObservedCluster, ObservedMember},
+    cluster::ObservedCluster,
     member::saturating_add,
     ready::is_stopping,
     transitions::{self, Transition, event},
@@ -182,31 +182,14 @@ impl Change<'_> {
         let mut members = self.cluster.members.iter();
         let observed = members.find(|observed| observed.name == member.name)?;
         let record = observed.etcd_member.as_ref()?.0.as_ref().ok()?;
-        if self.is_volume_replaced(observed, at) {
-            return Some(TRANSFER_TIMEOUT);
-        }
-        Some(match AnnouncedStop::of(record, Some(at))? {
-            AnnouncedStop::MembershipChange | AnnouncedStop::Recovery | AnnouncedStop::Drain => {
-                TRANSFER_TIMEOUT
-            }
+        let stop = AnnouncedStop::of(self.after, record, observed.claim.as_deref(), Some(at))?;
+        Some(match stop {
+            AnnouncedStop::MembershipChange
+            | AnnouncedStop::Recovery
+            | AnnouncedStop::NewVolume
+            | AnnouncedStop::Drain => TRANSFER_TIMEOUT,
             AnnouncedStop::Restart => RESTART_TIMEOUT,
         })
-    }
-
-    /// Whether the member has stopped at the time `at` to get a new volume, which the others can fill.
-    ///
-    /// Users of `druidctl replace` may lack the right to write a member's record, so the deletion of the claim is the
-    /// announcement. A claim that was deleted long before its pod is an accident, and so is one without a quorum.
-    fn is_volume_replaced(self, member: &ObservedMember, at: Timestamp) -> bool {
-        let Some(claim) = &member.claim else {
-            return false;
-        };
-        let deleted = claim.metadata.deletion_timestamp.as_ref();
-        // A custodian that has restarted meanwhile finds only the new claim.
-        let created = claim.metadata.creation_timestamp.as_ref();
-        let replaced = deleted.or_else(|| created.filter(|created| created.0 >= at));
-        let has_quorum = find_condition(&self.after.conditions, ready::TYPE).is_some_and(Condition::is_true);
-        has_quorum && replaced.is_some_and(|time| is_close(time.0, at))
     }
 
     /// Whether the members get a new template or configuration, or have just got it.

@@ -124,9 +124,10 @@ impl Bundle {
         let members = self.or_gap(scope.records(Some(&target.name)).await);
         let mut tasks: Vec<EtcdOpsTask> = self.or_gap(scope.list("").await);
         tasks.retain(|task| task.spec.etcd_name.as_ref() == Some(&target.name));
+        let claims = scope.claims(Some(&target.name)).await;
         let status = screen::details(
             &Page::default(),
-            &Report::new(&target.etcd, &members, Some(&tasks), now),
+            &Report::new(&target.etcd, &members, &claims, Some(&tasks), now),
             true,
             now,
         );

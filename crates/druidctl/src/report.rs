@@ -10,7 +10,10 @@ use std::collections::BTreeSet;
 
 use api::{
     Namespaced,
-    conditions::{all_members_ready, all_members_updated, backup_ready, member_fault, ready, tls_ready},
+    conditions::{
+        all_members_ready, all_members_updated, backup_ready, data_volumes_ready, member_fault, ready,
+        tls_ready,
+    },
     labels, quantity,
     v1alpha1::{
         BackupProof, Condition, ConditionStatus, Etcd, EtcdMember, EtcdOpsTask, EtcdUser, LastError,
@@ -18,7 +21,7 @@ use api::{
     },
 };
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::api::resource::Quantity};
 use kube::ResourceExt as _;
 use serde::Serialize;
 
@@ -130,10 +133,11 @@ pub(crate) struct Member {
 }
 
 impl Report {
-    /// `members` and `tasks` may contain those of other Etcds too. `tasks` is `None` if they couldn't be listed.
+    /// `members`, `claims` and `tasks` may contain those of other Etcds too. `tasks` is `None` if they couldn't be listed.
     pub(crate) fn new(
         etcd: &Etcd,
         members: &[EtcdMember],
+        claims: &[PersistentVolumeClaim],
         tasks: Option<&[EtcdOpsTask]>,
         now: Timestamp,
     ) -> Self {
@@ -184,7 +188,7 @@ impl Report {
             backups_current: !asleep
                 && quorate == ConditionStatus::True
                 && are_backups_current(etcd, &members),
-            planned_change: PlannedChange::of(etcd, &members, &open, now),
+            planned_change: PlannedChange::of(etcd, &members, claims, &open, now),
             problems,
             warnings: problems::warnings(etcd, &members),
             quota_expected_time: quota_expected(&members, &rows).filter(|_| !asleep),
@@ -204,7 +208,7 @@ impl Report {
         };
         let near_quota = problems::near_quota(etcd, report.quota_percent(), &report.problems);
         report.warnings.extend(near_quota);
-        report.mark_expected(etcd);
+        report.mark_expected(etcd, &members, claims);
         report.mark_effects(etcd);
         report
     }
@@ -216,12 +220,16 @@ impl Report {
         }
     }
 
-    fn mark_expected(&mut self, etcd: &Etcd) {
+    fn mark_expected(&mut self, etcd: &Etcd, members: &[&EtcdMember], claims: &[PersistentVolumeClaim]) {
         let Some(change) = self.planned_change else {
             return;
         };
+        let is_expected = |reason: &str| match reason {
+            data_volumes_ready::TERMINATING => planned::explains_deleted_claims(etcd, members, claims),
+            _ => change.explains(reason, etcd),
+        };
         let all = self.problems.iter_mut().chain(&mut self.warnings);
-        for problem in all.filter(|problem| change.explains(&problem.reason, etcd)) {
+        for problem in all.filter(|problem| is_expected(&problem.reason)) {
             problem.expected = true;
             problem.next_step = Some(format!("Wait: {}.", change.description()));
         }

@@ -9,6 +9,7 @@ use api::{
 use k8s_openapi::api::{
     authorization::v1::{ResourceAttributes, SelfSubjectAccessReview},
     coordination::v1::Lease,
+    core::v1::PersistentVolumeClaim,
 };
 use kube::{
     Api, Client, Resource,
@@ -139,6 +140,13 @@ impl Scope {
             name: name.to_owned(),
             namespace: self.namespace.clone(),
         }
+    }
+
+    /// The claims of one Etcd or of all. They only explain planned stops, so there are none if they can't be listed.
+    pub(crate) async fn claims(&self, etcd: Option<&str>) -> Vec<PersistentVolumeClaim> {
+        let label = labels::PART_OF;
+        let selector = etcd.map_or_else(|| label.to_owned(), |name| format!("{label}={name}"));
+        self.list(&selector).await.unwrap_or_default()
     }
 
     /// What the members of one Etcd or of all have recorded, in EtcdMembers or in Leases.

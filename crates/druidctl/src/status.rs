@@ -4,7 +4,7 @@ use std::{collections::HashMap, time::Duration};
 
 use api::{
     labels,
-    v1alpha1::{EtcdMember, EtcdOpsTask, EtcdUser},
+    v1alpha1::{EtcdMember, EtcdOpsTask, EtcdUser, MemberStatus},
 };
 use jiff::Timestamp;
 use kube::ResourceExt as _;
@@ -21,7 +21,7 @@ use crate::{
     report::Report,
     scope::Scope,
     screen,
-    target::Target,
+    target::{Target, summaries},
 };
 
 const MIN_REFRESH_PAUSE: Duration = Duration::from_secs(2);
@@ -141,13 +141,29 @@ async fn reports_of(scope: &Scope, name: Option<&str>, targets: &[Target]) -> Re
             .or_default()
             .push(record);
     }
+    // A fleet has many claims, and they only matter while a member is down.
+    let is_any_down = targets.iter().any(|target| {
+        target.etcd.spec.replicas > 0
+            && summaries(&target.etcd).any(|member| member.status != MemberStatus::Ready)
+    });
+    let claims = if is_any_down {
+        scope.claims(name).await
+    } else {
+        Vec::new()
+    };
     let now = Timestamp::now();
     let report = |target: &Target| {
         let own = members.remove(&(target.etcd.namespace(), Some(target.name.clone())));
         // Roles for earlier releases needn't allow listing tasks and users.
-        Report::new(&target.etcd, &own.unwrap_or_default(), tasks.as_deref().ok(), now)
-            .with_users(&target.etcd, users.as_deref().unwrap_or_default())
-            .qualified(&scope.invocation)
+        Report::new(
+            &target.etcd,
+            &own.unwrap_or_default(),
+            &claims,
+            tasks.as_deref().ok(),
+            now,
+        )
+        .with_users(&target.etcd, users.as_deref().unwrap_or_default())
+        .qualified(&scope.invocation)
     };
     Ok(targets.iter().map(report).collect())
 }

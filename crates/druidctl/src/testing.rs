@@ -1,10 +1,11 @@
-//! Sample clusters for the tests of the screens. Each is JSON with its `etcd`, `members` and `tasks`.
+//! Sample clusters for the tests of the screens. Each is JSON with its `etcd`, `members`, `claims` and `tasks`.
 
 use api::{
     labels::annotation,
     v1alpha1::{EtcdMember, EtcdOpsTask},
 };
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use serde_json::{Value, from_value, json};
 
 use crate::{output::page::Page, report::Report, screen};
@@ -19,10 +20,12 @@ pub(crate) fn terminal() -> Page {
 
 pub(crate) fn report_of(cluster: &Value) -> Report {
     let members: Vec<EtcdMember> = from_value(cluster["members"].clone()).unwrap();
+    let claims: Vec<PersistentVolumeClaim> = from_value(cluster["claims"].clone()).unwrap();
     let tasks: Vec<EtcdOpsTask> = from_value(cluster["tasks"].clone()).unwrap();
     Report::new(
         &from_value(cluster["etcd"].clone()).unwrap(),
         &members,
+        &claims,
         Some(&tasks),
         now(),
     )
@@ -68,7 +71,9 @@ pub(crate) fn healthy() -> Value {
             {"type": "TLSReady", "status": "True", "reason": "CertificatesValid"},
         ],
     });
-    json!({"members": members, "tasks": [], "etcd": {
+    let claims =
+        roles.map(|(name, _)| json!({"metadata": {"name": format!("main-{name}"), "namespace": "shop"}}));
+    json!({"members": members, "claims": claims, "tasks": [], "etcd": {
         "metadata": {"name": "main", "namespace": "shop"}, "status": status,
         "spec": {"replicas": 3, "backup": {"store": {"provider": "S3"}}},
     }})

@@ -10,13 +10,13 @@ use api::{
     },
 };
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::apis::meta::v1::Time};
 use kube::ResourceExt as _;
 use serde::Serialize;
 
 use crate::{
     reasons::{self, Passing},
-    target::{has_unseen_edit, is_suspended, summaries},
+    target::{Member, has_unseen_edit, is_suspended, summaries},
 };
 
 /// How long the status of an Etcd may lag behind an edit or a restart. What lasts longer is a fault.
@@ -40,6 +40,7 @@ impl PlannedChange {
     pub(super) fn of(
         etcd: &Etcd,
         members: &[&EtcdMember],
+        claims: &[PersistentVolumeClaim],
         tasks: &[&EtcdOpsTask],
         now: Timestamp,
     ) -> Option<Self> {
@@ -85,22 +86,21 @@ impl PlannedChange {
         let is_outdated = (is_observed || is_processing || just_changed.is_some())
             && reason(all_members_updated::TYPE) == all_members_updated::NOT_ALL_UPDATED;
         let was_updating = is_outdated || just_changed.is_some_and(Condition::is_true);
+        let of_member = |summary: &EtcdMemberSummary| Self::of_member(summary, etcd, members, claims);
         let cause = |summary: &EtcdMemberSummary| {
             let has_restarted = was_updating && serves_again(summary, members, now);
-            Self::of_member(summary, members)
+            of_member(summary)
                 .or_else(|| Self::of_latecomer(summary, etcd))
                 .or_else(|| has_restarted.then_some(Self::Updating))
         };
         let down = || summaries(etcd).filter(|summary| summary.status != MemberStatus::Ready);
         // The planned stop of the leader, or of one of two voters, leaves the others without a leader.
-        let has_planned_stop = down().any(|summary| Self::of_member(summary, members).is_some());
+        let has_planned_stop = down().any(|summary| of_member(summary).is_some());
         let lacks_leader = |reason: &str| [member::NO_LEADER, member::NO_QUORUM].contains(&reason);
         // One member that is down for no planned cause makes it a fault.
         let causes: Vec<_> = down()
             .filter(|summary| {
-                !(has_planned_stop
-                    && lacks_leader(&summary.reason)
-                    && Self::of_member(summary, members).is_none())
+                !(has_planned_stop && lacks_leader(&summary.reason) && of_member(summary).is_none())
             })
             .map(cause)
             .collect::<Option<_>>()?;
@@ -144,12 +144,19 @@ impl PlannedChange {
     }
 
     /// The change for which Druid has taken this member down, or not yet brought it up.
-    fn of_member(summary: &EtcdMemberSummary, members: &[&EtcdMember]) -> Option<Self> {
-        let record = members.iter().find(|record| record.name_any() == summary.name)?;
-        let stopped_at = summary.last_transition_time.as_ref().map(|time| time.0);
-        match AnnouncedStop::of(record, stopped_at)? {
+    fn of_member(
+        summary: &EtcdMemberSummary,
+        etcd: &Etcd,
+        members: &[&EtcdMember],
+        claims: &[PersistentVolumeClaim],
+    ) -> Option<Self> {
+        match announced_stop(summary, etcd, members, claims)? {
             AnnouncedStop::MembershipChange => Some(Self::Scaling),
             AnnouncedStop::Drain | AnnouncedStop::Restart => Some(Self::Updating),
+            // The claims of a cluster that forms are new too.
+            AnnouncedStop::NewVolume => Self::of_latecomer(summary, etcd)
+                .is_none()
+                .then_some(Self::Updating),
             // `of_restore` covers a recovery while its task runs. A member that is down for longer has a fault.
             AnnouncedStop::Recovery => None,
         }
@@ -204,6 +211,50 @@ impl PlannedChange {
             Self::Updating => "the members are updated, one at a time",
         }
     }
+}
+
+/// The announcement that explains why this member is down. `None` for a member that serves.
+fn announced_stop(
+    summary: &EtcdMemberSummary,
+    etcd: &Etcd,
+    members: &[&EtcdMember],
+    claims: &[PersistentVolumeClaim],
+) -> Option<AnnouncedStop> {
+    if summary.status == MemberStatus::Ready {
+        return None;
+    }
+    let record = members.iter().find(|record| record.name_any() == summary.name)?;
+    let claim = claim_of(summary, etcd, claims);
+    let stopped_at = summary.last_transition_time.as_ref().map(|time| time.0);
+    AnnouncedStop::of(etcd.status.as_ref()?, record, claim, stopped_at)
+}
+
+fn claim_of<'a>(
+    summary: &EtcdMemberSummary,
+    etcd: &Etcd,
+    claims: &'a [PersistentVolumeClaim],
+) -> Option<&'a PersistentVolumeClaim> {
+    let name = Member::find(etcd, &summary.name)?.claim;
+    claims
+        .iter()
+        .find(|claim| claim.metadata.namespace == etcd.metadata.namespace && claim.name_any() == name)
+}
+
+/// Whether a member has stopped to get a new volume, and no other member's claim is deleted. One condition covers all
+/// claims, and a replacement must not hide an accident.
+pub(super) fn explains_deleted_claims(
+    etcd: &Etcd,
+    members: &[&EtcdMember],
+    claims: &[PersistentVolumeClaim],
+) -> bool {
+    let is_replaced = |summary: &EtcdMemberSummary| {
+        announced_stop(summary, etcd, members, claims) == Some(AnnouncedStop::NewVolume)
+    };
+    let is_kept = |summary: &EtcdMemberSummary| {
+        claim_of(summary, etcd, claims).is_some_and(|claim| claim.metadata.deletion_timestamp.is_none())
+    };
+    summaries(etcd).any(is_replaced)
+        && summaries(etcd).all(|summary| is_replaced(summary) || is_kept(summary))
 }
 
 /// Whether a member that has just gone down already reports that it serves. Its steward withdraws the announcement of a

@@ -74,13 +74,13 @@ fn now() -> Timestamp {
 fn shows_the_version_that_the_members_change_to() {
     let mut updating = healthy();
     updating.status.as_mut().unwrap().target_version = Some("3.7.1".to_owned());
-    let report = Report::new(&updating, &members(), None, now());
+    let report = Report::new(&updating, &members(), &[], None, now());
     assert!(table(&[report], false, now()).contains("  3.6.6→3.7.1  "));
 }
 
 #[test]
 fn shows_a_healthy_etcd_in_columns() {
-    let report = Report::new(&healthy(), &members(), None, now());
+    let report = Report::new(&healthy(), &members(), &[], None, now());
     assert!(report.healthy);
     assert_eq!(
         table(std::slice::from_ref(&report), false, now()),
@@ -130,7 +130,7 @@ fn judges_health_by_conditions() {
         (0, with(condition("Ready", "False", "NotChecked")), true, ""),
     ];
     for (replicas, status, healthy, attention) in rows {
-        let report = Report::new(&etcd(replicas, &status), &[], None, now());
+        let report = Report::new(&etcd(replicas, &status), &[], &[], None, now());
         assert_eq!(
             (report.healthy, screen::attention(&report, false).as_str()),
             (healthy, attention),
@@ -185,7 +185,7 @@ fn a_dead_node_is_named_and_its_member_does_not_lead() {
 #[test]
 fn an_alarm_is_a_problem() {
     let full = [member("main-0", "main", &json!({"alarms": ["NOSPACE"]}))];
-    let report = Report::new(&healthy(), &full, None, now());
+    let report = Report::new(&healthy(), &full, &[], None, now());
     assert!(!report.healthy);
     assert_eq!(screen::attention(&report, false), "Alarm (NOSPACE)");
 }
@@ -198,7 +198,7 @@ fn details_contain_members_and_messages() {
     );
     let text = details(
         &Page::default(),
-        &Report::new(&unhealthy, &members(), None, now()),
+        &Report::new(&unhealthy, &members(), &[], None, now()),
         false,
         now(),
     )
@@ -217,7 +217,7 @@ fn details_contain_members_and_messages() {
 /// Programs rely on the names.
 #[test]
 fn the_json_output_keeps_its_fields() {
-    let report = serde_json::to_value(Report::new(&healthy(), &members()[..1], None, now())).unwrap();
+    let report = serde_json::to_value(Report::new(&healthy(), &members()[..1], &[], None, now())).unwrap();
     assert_eq!(
         report,
         json!({
@@ -234,4 +234,44 @@ fn the_json_output_keeps_its_fields() {
             }],
         })
     );
+}
+
+const STOPPED_AT: &str = "2026-01-01T11:59:50Z";
+const EARLIER: &str = "2026-01-01T11:00:00Z";
+
+/// `main-2` has just stopped, and its claim has this field in its metadata.
+fn stopped_with_claim(field: &str, value: Value) -> Value {
+    let mut cluster = testing::with_members_down(&["PodTerminating"]);
+    cluster["etcd"]["status"]["members"][2]["lastTransitionTime"] = json!(STOPPED_AT);
+    cluster["claims"][2]["metadata"][field] = value;
+    cluster
+}
+
+#[test]
+fn the_replacement_of_a_volume_is_no_fault_and_hides_none() {
+    let deleted = |time: &str| {
+        let mut cluster = stopped_with_claim("deletionTimestamp", json!(time));
+        testing::set_false(&mut cluster, "DataVolumesReady", "VolumeTerminating", "");
+        cluster
+    };
+    let created = |time: &str| stopped_with_claim("creationTimestamp", json!(time));
+    let mut two_deleted = deleted(STOPPED_AT);
+    two_deleted["claims"][0]["metadata"]["deletionTimestamp"] = json!(STOPPED_AT);
+    let mut elsewhere = created(STOPPED_AT);
+    elsewhere["claims"][2]["metadata"]["namespace"] = json!("other");
+    let mut forming = created(STOPPED_AT);
+    forming["etcd"]["status"]["conditions"][0]["lastTransitionTime"] = json!(testing::now());
+    for (cluster, expected) in [
+        (deleted(STOPPED_AT), "Updating"),
+        (created(STOPPED_AT), "Updating"),
+        (deleted(EARLIER), "Degraded"),
+        (created(EARLIER), "Degraded"),
+        (two_deleted, "Degraded"),
+        (elsewhere, "Degraded"),
+        (forming, "Starting"),
+    ] {
+        let report = testing::report_of(&cluster);
+        assert_eq!(report.health().as_str(), expected, "{cluster}");
+        assert!(!report.healthy);
+    }
 }
