@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use crate::{
     annotations::RecoveryOrder,
     conditions::{member, ready},
+    labels::annotation::POD_REPLACED_AT,
     v1alpha1::{Condition, EtcdMember, EtcdMemberStatus, EtcdStatus, find_condition},
 };
 
@@ -39,8 +40,8 @@ pub enum AnnouncedStop {
 }
 
 impl AnnouncedStop {
-    /// The announcement that explains a stop at the time `stopped_at`. That of a pod's replacement stays on the record,
-    /// so it explains no stop at another time, or at an unknown one.
+    /// The announcement that explains a stop at the time `stopped_at`. That of a pod's replacement stays on the record
+    /// or the claim, so it explains no stop at another time, or at an unknown one.
     pub fn of(
         cluster: &EtcdStatus,
         record: &EtcdMember,
@@ -63,9 +64,31 @@ impl AnnouncedStop {
         match record.status.as_ref().and_then(EtcdMemberStatus::restart) {
             Some(restart) if restart.reason == member::DRAINED => Some(Self::Drain),
             Some(_) => Some(Self::Restart),
-            None => is_close(orders.pod_replaced_at?, stopped_at?).then_some(Self::Restart),
+            None => {
+                let at = stopped_at?;
+                let announced = [orders.pod_replaced_at, claim.and_then(pod_replaced_at)];
+                announced
+                    .into_iter()
+                    .flatten()
+                    .any(|time| is_close(time, at))
+                    .then_some(Self::Restart)
+            }
         }
     }
+}
+
+/// When `druidctl restart --member` has last replaced the pod that uses this claim.
+///
+/// That announcement isn't on the member's record, which users may lack the right to write. There, the etcd-controller
+/// would also take it for a stop of its own, and could roll a new setup back because of it.
+fn pod_replaced_at(claim: &PersistentVolumeClaim) -> Option<Timestamp> {
+    claim
+        .metadata
+        .annotations
+        .as_ref()?
+        .get(POD_REPLACED_AT)?
+        .parse()
+        .ok()
 }
 
 /// Whether the member with this claim has stopped at the time `at` to get a new volume.

@@ -20,15 +20,18 @@
 
 use api::{
     conditions::{cluster_id_mismatch, member as reason},
+    labels::annotation::POD_REPLACED_AT,
     quorum::majority,
     startup::MemberData,
     v1alpha1::{Condition, Etcd, EtcdMember},
 };
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::{
     ResourceExt as _,
-    api::{DeleteParams, Preconditions},
+    api::{DeleteParams, Patch, PatchParams, Preconditions},
 };
+use serde_json::json;
 
 use crate::{
     change::{ChangeArgs, follow},
@@ -132,7 +135,23 @@ pub(crate) async fn restart(
             member.name
         ))?;
     }
+    // The outage of a member that is down already stays a fault.
+    if !change.dry_run && is_ready(&pod) {
+        announce_restart(target, member).await;
+    }
     renew_pod(target, member, &pod, change).await
+}
+
+/// Marks the member's stop as planned: see [`api::announcement`]. The restart itself doesn't depend on that.
+async fn announce_restart(target: &Target, member: &Member) {
+    let patch = json!({"metadata": {"annotations": {POD_REPLACED_AT: Timestamp::now().to_string()}}});
+    let claims = target.scope.api::<PersistentVolumeClaim>();
+    let patched = claims
+        .patch(&member.claim, &PatchParams::default(), &Patch::Merge(&patch))
+        .await;
+    if let Err(error) = patched.map_err(request_error(format!("annotate claim {}", member.claim))) {
+        output::note(&format!("The restart may cause a Warning: {error}"));
+    }
 }
 
 async fn pod_of(target: &Target, member: &Member) -> Result<Box<Pod>> {

@@ -74,9 +74,9 @@ keys! {
     WANTED_MEMBERS = "druid.gardener.cloud/wanted-members",
         on "member's record", by [EtcdController], for [Steward];
     /// When the last replacement of the member's serving pod began. Stewards don't restart their etcd
-    /// meanwhile.
+    /// meanwhile. druidctl writes it to the claim instead, where it only marks the stop as planned.
     POD_REPLACED_AT = "druid.gardener.cloud/pod-replaced-at",
-        on "member's record", by [EtcdController], for [Steward];
+        on "member's record, member's claim", by [EtcdController, Druidctl], for [Steward, EtcdController, Custodian, Druidctl];
     /// The addresses of the Etcd's new pods by ordinal, as JSON, for as long as DNS caches may hide them.
     POD_ADDRESSES = "druid.gardener.cloud/pod-addresses",
         on "member's record", by [EtcdController], for [Steward];

@@ -275,3 +275,15 @@ fn the_replacement_of_a_volume_is_no_fault_and_hides_none() {
         assert!(!report.healthy);
     }
 }
+
+#[test]
+fn a_restart_that_the_claim_announces_is_no_fault() {
+    for (time, expected) in [
+        (STOPPED_AT, "Updating"),
+        (EARLIER, "Degraded"),
+        ("soon", "Degraded"),
+    ] {
+        let cluster = stopped_with_claim("annotations", json!({labels::annotation::POD_REPLACED_AT: time}));
+        assert_eq!(testing::report_of(&cluster).health().as_str(), expected, "{time}");
+    }
+}

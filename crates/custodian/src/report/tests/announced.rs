@@ -79,6 +79,17 @@ fn the_loss_of_a_volume_is_a_warning_at_once() {
 }
 
 #[test]
+fn a_restart_that_the_claim_announces_becomes_a_warning_only_if_it_lasts() {
+    let healthy = TestCluster::new(1);
+    let announcement = json!({annotation::POD_REPLACED_AT: ago(1)});
+    let down = TestCluster::new(1).set(0, POD, Value::Null);
+    let down = down.set(0, "/claim/metadata/annotations", announcement);
+    let states = [(0, &down), (299, &down), (300, &down)];
+    assert_eq!(warnings(&healthy, &states), [&[][..], &[], &BOTH]);
+    assert_eq!(warnings(&healthy, &[(200, &down)]), [BOTH]);
+}
+
+#[test]
 fn a_fault_ends_the_wait() {
     let (down, mut failing) = (replaced(3), replaced(3));
     failing.etcd_status["lastErrors"] = json!([{"code": "ImageNotPulled"}]);
