@@ -26,7 +26,7 @@ pub(super) async fn has_ended_chain(context: &BackupContext, full: &StoredSnapsh
     let Some(records) = read_records(context).await else {
         return false;
     };
-    recorded_chain(&records, &full.name.to_string())
+    recorded_chain(&records, &access, &full.name.to_string())
         .is_some_and(|chain| is_switched(chain, &access, mounts.spec.signing.is_some()))
 }
 
@@ -43,16 +43,33 @@ async fn read_records(context: &BackupContext) -> Option<Vec<MemberSnapshots>> {
 
 /// The newest recorded chain, if it begins with the snapshot named `full`. The record of an earlier owner doesn't count,
 /// or it would excuse a store that has lost the later chains.
-fn recorded_chain<'a>(records: &'a [MemberSnapshots], full: &str) -> Option<&'a ChainIdentity> {
+///
+/// Former owners keep their records after a change of store. Those count only until there is one of this store.
+fn recorded_chain<'a>(
+    records: &'a [MemberSnapshots],
+    access: &BackupAccess,
+    full: &str,
+) -> Option<&'a ChainIdentity> {
     let (newest, chain) = records
         .iter()
         .filter_map(|record| record.last_full.as_ref().zip(record.chain.as_ref()))
-        .max_by_key(|(snapshot, _)| snapshot.timestamp.as_ref().map(|time| time.0))?;
+        .max_by_key(|(snapshot, chain)| {
+            let is_elsewhere = matches!(
+                access.opens(chain),
+                Err(Mismatch::OtherStore { .. } | Mismatch::OtherAddress)
+            );
+            (!is_elsewhere, snapshot.timestamp.as_ref().map(|time| time.0))
+        })?;
     (newest.name == full).then_some(chain)
 }
 
 fn is_switched(chain: &ChainIdentity, access: &BackupAccess, spec_has_signing: bool) -> bool {
-    match access.opens(chain) {
+    // The chain was found in this store, but may have been recorded before a copy, or with another Secret.
+    let found = ChainIdentity {
+        keys: chain.keys.clone(),
+        ..access.any_chain()
+    };
+    match access.opens(&found) {
         Err(Mismatch::NotSigned) => true,
         // While signing is on, a missing key is a mistake.
         Err(Mismatch::SigningKeyMissing(_)) => !spec_has_signing,
@@ -96,16 +113,44 @@ mod tests {
         }
     }
 
+    /// The other store has the same snapshot if the backups were copied, and a later one if the change was taken back.
+    #[test]
+    fn the_record_of_another_store_hides_no_switch() {
+        let signing = access(Some("a"));
+        for (name, time) in [("own", "2026-01-01T00:00:00Z"), ("later", "2026-01-02T00:00:00Z")] {
+            let records = json!([
+                {"chain": {"store": "backups"}, "lastFull": {"name": "own", "timestamp": "2026-01-01T00:00:00Z"}},
+                {"chain": {"store": "other"}, "lastFull": {"name": name, "timestamp": time}},
+            ]);
+            let records: Vec<MemberSnapshots> = from_value(records).unwrap();
+            let chain = recorded_chain(&records, &signing, "own").unwrap();
+            assert!(is_switched(chain, &signing, true), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_store_and_signing_may_change_in_one_rollout() {
+        let signing = access(Some("a"));
+        let records = json!([{"chain": {"store": "other"}, "lastFull": {"name": "own"}}]);
+        let records: Vec<MemberSnapshots> = from_value(records).unwrap();
+        let chain = recorded_chain(&records, &signing, "own").unwrap();
+        assert!(is_switched(chain, &signing, true));
+    }
+
     #[test]
     fn only_the_newest_recorded_chain_counts() {
         let records = json!([
-            {"chain": {}, "lastFull": {"name": "newest", "timestamp": "2026-01-02T00:00:00Z"}},
-            {"chain": {}, "lastFull": {"name": "earlier", "timestamp": "2026-01-01T00:00:00Z"}},
+            {"chain": {"store": "backups"}, "lastFull": {"name": "newest", "timestamp": "2026-01-02T00:00:00Z"}},
+            {"chain": {"store": "backups"}, "lastFull": {"name": "earlier", "timestamp": "2026-01-01T00:00:00Z"}},
             {},
         ]);
         let records: Vec<MemberSnapshots> = from_value(records).unwrap();
         for (full, expected) in [("newest", true), ("earlier", false), ("forged", false)] {
-            assert_eq!(recorded_chain(&records, full).is_some(), expected, "{full}");
+            assert_eq!(
+                recorded_chain(&records, &access(None), full).is_some(),
+                expected,
+                "{full}"
+            );
         }
     }
 }
