@@ -59,7 +59,7 @@ pub(crate) struct Report {
     /// What somebody has asked for, and is under way. It doesn't count for `healthy`.
     pub(crate) planned_change: Option<PlannedChange>,
     pub(crate) problems: Vec<Problem>,
-    /// Errors, members that don't serve, and advice. They don't count for `healthy`.
+    /// Errors, members that don't serve, and advice. Only the error of a hibernation counts for `healthy`.
     pub(crate) warnings: Vec<Problem>,
     pub(crate) members: Vec<Member>,
     pub(crate) quota_bytes: Option<u64>,
@@ -151,7 +151,7 @@ impl Report {
         let status = etcd.status.clone().unwrap_or_default();
         let quorate = find_condition(&status.conditions, ready::TYPE);
         let quorate = quorate.map_or(ConditionStatus::Unknown, |ready| ready.status.clone());
-        let asleep = etcd.spec.replicas == 0;
+        let asleep = problems::is_asleep(etcd);
         let mut names: BTreeSet<_> = members.iter().map(|member| member.name_any()).collect();
         names.extend(summaries(etcd).map(|summary| summary.name.clone()));
         let rows: Vec<_> = names
@@ -170,6 +170,7 @@ impl Report {
         });
         let mut report = Self {
             healthy: (asleep || (quorate == ConditionStatus::True && !problems::is_member_cut_off(etcd)))
+                && !problems::has_hibernation_failed(etcd)
                 && !problems.iter().any(|p| p.certain),
             quorate: if asleep {
                 "Asleep".to_owned()

@@ -14,6 +14,7 @@ use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::apis:
 use kube::ResourceExt as _;
 use serde::Serialize;
 
+use super::problems::is_asleep;
 use crate::{
     reasons::{self, Passing},
     target::{Member, has_unseen_edit, is_suspended, summaries},
@@ -58,7 +59,7 @@ impl PlannedChange {
         if is_suspended(etcd) {
             return None;
         }
-        if etcd.spec.replicas == 0 {
+        if is_asleep(etcd) {
             return (status.replicas > Some(0)).then_some(Self::Hibernating);
         }
         // A change that is stuck is a fault.

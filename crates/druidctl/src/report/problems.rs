@@ -184,7 +184,7 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         // In hibernation, only the backups are still compared with the store and the keys.
         let is_of_store = [backup_ready::TYPE, member_condition::SECONDARY_BACKUP_READY]
             .contains(&condition.type_.as_str());
-        let is_checked = etcd.spec.replicas > 0 || (is_of_store && condition.reason != shared::NOT_CHECKED);
+        let is_checked = !is_asleep(etcd) || (is_of_store && condition.reason != shared::NOT_CHECKED);
         (condition.status != *wanted && is_checked).then(|| Problem::of_condition(etcd, condition, certain))
     };
     let mut problems: Vec<_> = etcd
@@ -241,6 +241,19 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
     problems
 }
 
+/// Whether an error keeps the members from hibernating. They go on serving, so no condition shows it.
+pub(super) fn has_hibernation_failed(etcd: &Etcd) -> bool {
+    etcd.spec.replicas == 0
+        && etcd.status.as_ref().is_some_and(|status| {
+            status.replicas > Some(0) && status.last_errors.iter().any(|error| !error.is_member_fault())
+        })
+}
+
+/// Whether the Etcd hibernates, or is on its way there.
+pub(super) fn is_asleep(etcd: &Etcd) -> bool {
+    etcd.spec.replicas == 0 && !has_hibernation_failed(etcd)
+}
+
 /// Whether a member is silent, or its node is lost. `AllMembersReady` may not be false yet.
 pub(super) fn is_member_cut_off(etcd: &Etcd) -> bool {
     has_lost_node(etcd)
@@ -267,7 +280,7 @@ pub(super) fn warnings(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
             next_step(Subject::Etcd, None, &error.code, etcd, &error.description),
         ));
     }
-    if etcd.spec.replicas > 0 {
+    if !is_asleep(etcd) {
         let down = summaries(etcd).filter(|summary| summary.status != MemberStatus::Ready);
         warnings.extend(down.map(|summary| Problem::of_member(etcd, summary, members)));
         let advisory = ADVISORY_CONDITIONS

@@ -287,3 +287,21 @@ fn a_restart_that_the_claim_announces_is_no_fault() {
         assert_eq!(testing::report_of(&cluster).health().as_str(), expected, "{time}");
     }
 }
+
+#[test]
+fn an_etcd_whose_hibernation_fails_is_not_asleep() {
+    for (replicas, pods, code, expected) in [
+        (3, 3, "UnknownVoter", (Health::Healthy, "True", true)),
+        (0, 3, "FinalSnapshotFailed", (Health::Degraded, "True", false)),
+        (0, 0, "PolicyRefused", (Health::Hibernated, "Asleep", true)),
+    ] {
+        let mut cluster = testing::healthy();
+        cluster["etcd"]["spec"]["replicas"] = json!(replicas);
+        cluster["etcd"]["status"]["replicas"] = json!(pods);
+        cluster["etcd"]["status"]["lastErrors"] = json!([{"code": code, "description": ""}]);
+        let report = testing::report_of(&cluster);
+        let found = (report.health(), report.quorate.as_str(), report.healthy);
+        assert_eq!(found, expected, "{code}");
+        assert_eq!(report.planned_change, None, "{code}");
+    }
+}
