@@ -4,10 +4,10 @@ use std::{collections::HashMap, time::Duration};
 
 use api::{
     labels,
-    v1alpha1::{EtcdMember, EtcdOpsTask, EtcdUser, MemberStatus},
+    v1alpha1::{EtcdOpsTask, EtcdUser, MemberStatus},
 };
 use jiff::Timestamp;
-use kube::ResourceExt as _;
+use kube::{Resource, ResourceExt as _};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -134,31 +134,25 @@ async fn reports_of(scope: &Scope, name: Option<&str>, targets: &[Target]) -> Re
         scope.list::<EtcdOpsTask>(""),
         scope.list::<EtcdUser>("")
     );
-    let mut members: HashMap<_, Vec<EtcdMember>> = HashMap::new();
-    for record in records? {
-        members
-            .entry((record.namespace(), record.labels().get(labels::OWNED_BY).cloned()))
-            .or_default()
-            .push(record);
-    }
+    let mut members = by_etcd(records?, labels::OWNED_BY);
     // A fleet has many claims, and they only matter while a member is down.
     let is_any_down = targets.iter().any(|target| {
         target.etcd.spec.replicas > 0
             && summaries(&target.etcd).any(|member| member.status != MemberStatus::Ready)
     });
-    let claims = if is_any_down {
-        scope.claims(name).await
+    let mut claims = if is_any_down {
+        by_etcd(scope.claims(name).await, labels::PART_OF)
     } else {
-        Vec::new()
+        HashMap::new()
     };
     let now = Timestamp::now();
     let report = |target: &Target| {
-        let own = members.remove(&(target.etcd.namespace(), Some(target.name.clone())));
+        let key = (target.etcd.namespace(), Some(target.name.clone()));
         // Roles for earlier releases needn't allow listing tasks and users.
         Report::new(
             &target.etcd,
-            &own.unwrap_or_default(),
-            &claims,
+            &members.remove(&key).unwrap_or_default(),
+            &claims.remove(&key).unwrap_or_default(),
             tasks.as_deref().ok(),
             now,
         )
@@ -166,4 +160,17 @@ async fn reports_of(scope: &Scope, name: Option<&str>, targets: &[Target]) -> Re
         .qualified(&scope.invocation)
     };
     Ok(targets.iter().map(report).collect())
+}
+
+/// The namespace and the name of an Etcd.
+type EtcdKey = (Option<String>, Option<String>);
+
+/// Groups objects by the Etcd that their `label` names.
+fn by_etcd<K: Resource>(objects: Vec<K>, label: &str) -> HashMap<EtcdKey, Vec<K>> {
+    let mut groups: HashMap<_, Vec<_>> = HashMap::new();
+    for object in objects {
+        let key = (object.namespace(), object.labels().get(label).cloned());
+        groups.entry(key).or_default().push(object);
+    }
+    groups
 }
