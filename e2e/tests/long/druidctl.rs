@@ -277,6 +277,10 @@ async fn members_are_promoted_replaced_and_recovered() -> Result<()> {
         );
         ctl.converse("replace t1-2", "t1-2\n", 0, "t1-2 serves").await?;
         ensure!(claim().await?.uid != before.uid, "the claim wasn't replaced");
+        ns.wait_until_ready("t1").await?;
+        ctl.prints("restart t1 --member t1-0", "t1-0 serves").await?;
+        ns.wait_until_ready("t1").await?;
+        ns.check_quiet().await?;
 
         let loss = QuorumLoss::prepare(&ns, "late", 1).await?;
         loss.lose_others().await?;
