@@ -5,6 +5,7 @@ use std::time::Duration;
 use api::{
     conditions::{member as member_condition, member_summary},
     v1alpha1::{Condition, EtcdStatus, MemberSnapshots, SnapshotInfo},
+    voters,
 };
 use jiff::Timestamp;
 
@@ -27,6 +28,8 @@ pub(super) struct ReportedBackups<'a> {
     pub(super) lock_out: Option<&'a Condition>,
     /// The name of the backup owner, if its etcd serves without its steward.
     pub(super) owner_without_steward: Option<String>,
+    /// Whether a voter of a joined cluster leads, so that no member of this Etcd takes backups.
+    pub(super) has_foreign_leader: bool,
 }
 
 impl<'a> ReportedBackups<'a> {
@@ -70,6 +73,7 @@ impl<'a> ReportedBackups<'a> {
                     owner.reason == member_summary::CONTAINERS_NOT_READY && owner.observed.passes_probe()
                 })
                 .map(|owner| owner.observed.name.clone()),
+            has_foreign_leader: has_foreign_leader(members),
             lock_out: lock_out(members),
             owner_condition: backup_owner(members)
                 .and_then(|member| member.condition(member_condition::BACKUP_READY)),
@@ -99,6 +103,13 @@ fn lock_out<'a>(members: &[AssessedMember<'a>]) -> Option<&'a Condition> {
         Some(owner) => of_member(owner),
         None => members.iter().find_map(of_member),
     }
+}
+
+/// A member that serves has a leader. If no member claims that role, it is one of the foreign voters.
+fn has_foreign_leader(members: &[AssessedMember<'_>]) -> bool {
+    let serving = members.iter().filter(|member| member.is_ready());
+    backup_owner(members).is_none()
+        && !voters::recorded(serving.filter_map(|member| member.reported)).is_empty()
 }
 
 /// The record of the member that takes the backups now, or else of the one that did so last.

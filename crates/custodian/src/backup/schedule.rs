@@ -25,6 +25,9 @@ use crate::member::saturating_add;
 /// for delays.
 const REPORT_INTERVAL: Duration = Duration::from_mins(12);
 
+const FOREIGN_LEADER_ADVICE: &str =
+    "Only the leader takes backups, and it is no member of this Etcd: change that with `etcdctl move-leader`";
+
 #[derive(Debug, thiserror::Error)]
 enum SpecError {
     #[error("spec.backup.store.provider: {0}")]
@@ -148,7 +151,7 @@ fn assess_schedule(
         return (condition(ConditionStatus::False, reason, message), None);
     }
     let (Some((full, _)), Some(covered_until)) = (reported.full, reported.covered_until) else {
-        return without_full_snapshot(schedule, previous, now);
+        return without_full_snapshot(schedule, reported, previous, now);
     };
     let full_overdue_at = schedule.full_overdue_at(full);
     let delta_overdue_at = schedule.delta_overdue_at(covered_until);
@@ -162,14 +165,14 @@ fn assess_schedule(
     }
     if let Some(deadline) = pending_deadline(schedule, previous, now).filter(|deadline| now < *deadline) {
         let message = format!("nothing newer is stored yet, it is due by {deadline:.0}; {stored}");
-        return pending(message, deadline);
+        return pending(reported, message, deadline);
     }
     let cause = if now >= full_overdue_at {
         "the full snapshot that is due isn't stored"
     } else {
         "newer changes aren't known to be stored"
     };
-    overdue(&format!("{cause}; {stored}"))
+    overdue(reported, &format!("{cause}; {stored}"))
 }
 
 /// Whether the snapshots of each kind are up to date. Their messages don't change with each snapshot.
@@ -206,6 +209,7 @@ fn assess_kinds(
 /// Without any full snapshot the condition is pending for as long as a snapshot may take, then overdue.
 fn without_full_snapshot(
     schedule: &BackupSchedule,
+    reported: &ReportedBackups<'_>,
     previous: Option<&Condition>,
     now: Timestamp,
 ) -> TimedCondition {
@@ -215,9 +219,9 @@ fn without_full_snapshot(
     });
     if now < deadline {
         let message = format!("the first full snapshot isn't stored yet; it is due by {deadline:.0}");
-        return pending(message, deadline);
+        return pending(reported, message, deadline);
     }
-    overdue("no full snapshot is stored")
+    overdue(reported, "no full snapshot is stored")
 }
 
 /// When a pending condition becomes overdue. An Etcd that wakes up from hibernation, has a new store, or was locked
@@ -236,15 +240,25 @@ fn pending_deadline(
     Some(saturating_add(since, schedule.timeout))
 }
 
-fn pending(message: String, deadline: Timestamp) -> TimedCondition {
+fn pending(reported: &ReportedBackups<'_>, state: String, deadline: Timestamp) -> TimedCondition {
+    let message = if reported.has_foreign_leader {
+        format!("{state}. {FOREIGN_LEADER_ADVICE}")
+    } else {
+        state
+    };
     (
         condition(ConditionStatus::Unknown, backup_ready::PENDING, message),
         Some(deadline),
     )
 }
 
-fn overdue(cause: &str) -> TimedCondition {
-    let message = format!("{cause}. See the events and the log of the leading member");
+fn overdue(reported: &ReportedBackups<'_>, cause: &str) -> TimedCondition {
+    let advice = if reported.has_foreign_leader {
+        FOREIGN_LEADER_ADVICE
+    } else {
+        "See the events and the log of the leading member"
+    };
+    let message = format!("{cause}. {advice}");
     (
         condition(ConditionStatus::False, backup_ready::OVERDUE, message),
         None,

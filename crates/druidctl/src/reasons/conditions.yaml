@@ -151,7 +151,7 @@ sections:
     with: "False"
     passing: never
     meaning: There is no full snapshot, a full snapshot is overdue, or recent changes aren't known to be stored.
-    next: Check the EtcdMember of the leader, and the log of its steward.
+    next: Check the EtcdMember of the leader, and the log of its steward. During a join, a member of this Etcd has to lead.
   - reasons: [CompactionFailed]
     with: "False"
     passing: never

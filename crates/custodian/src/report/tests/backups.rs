@@ -64,6 +64,34 @@ fn backups_become_overdue() {
 }
 
 #[test]
+fn a_foreign_leader_is_named_as_the_cause_of_missing_backups() {
+    for (role, voters, is_named) in [
+        ("Follower", json!([{"id": "b0", "name": "old-0"}]), true),
+        ("Leader", json!([{"id": "b0", "name": "old-0"}]), false),
+        ("Follower", json!([]), false),
+    ] {
+        let mut cluster = with_backup(TestCluster::new(1))
+            .set(0, "/etcdMember/status/snapshots", json!({}))
+            .set(0, "/etcdMember/status/role", json!(role))
+            .set(0, "/etcdMember/status/backupOwner", json!(role == "Leader"))
+            .set(0, "/etcdMember/status/foreignVoters", voters);
+        let mut status = EtcdStatus::default();
+        for (at, reason) in [(now(), "BackupPending"), (in_secs(15 * 60), "BackupOverdue")] {
+            cluster = cluster.set(0, RENEW_TIME, json!(format!("{at:.6}")));
+            status = cluster.report(&status, at).status;
+            let found = find_condition(&status.conditions, backup_ready::TYPE).unwrap();
+            assert_eq!(found.reason, reason);
+            assert_eq!(
+                found.message.contains("move-leader"),
+                is_named,
+                "{}",
+                found.message
+            );
+        }
+    }
+}
+
+#[test]
 fn a_missing_first_full_snapshot_becomes_overdue() {
     let cluster = with_backup(TestCluster::new(1)).set(0, "/etcdMember/status/snapshots", json!({}));
     let first = cluster.status();
