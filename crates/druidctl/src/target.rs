@@ -3,7 +3,6 @@
 pub(crate) use api::names::{ETCD_CONTAINER as ETCD, STEWARD_CONTAINER as STEWARD};
 use api::{
     Namespaced,
-    conditions::all_members_updated,
     labels::{self, annotation},
     names,
     v1alpha1::{Etcd, EtcdMemberSummary, MemberRole, MemberStatus, StoreProvider, StoreSpec},
@@ -141,15 +140,6 @@ impl Member {
 /// `NAMESPACE/NAME`, which all commands accept.
 pub(crate) fn path_of(etcd: &Etcd) -> String {
     format!("{}/{}", etcd.namespace_any(), etcd.name_any())
-}
-
-/// Whether the status calls all members updated only because it is from before the newest edit.
-pub(crate) fn has_unseen_edit(etcd: &Etcd) -> bool {
-    let updated = etcd
-        .condition(all_members_updated::TYPE)
-        .filter(|updated| updated.is_true());
-    let seen = updated.and_then(|updated| updated.observed_generation);
-    seen.is_some() && seen < etcd.metadata.generation
 }
 
 pub(crate) fn is_suspended(etcd: &Etcd) -> bool {

@@ -50,6 +50,8 @@ use crate::{
     },
 };
 
+const AWAITS_CONDITIONS: &str = "the spec is applied, and the conditions don't show that yet";
+
 /// The part of the status that describes the certificates.
 pub(crate) struct TlsStatus {
     /// The condition `TLSReady`.
@@ -97,7 +99,16 @@ pub(crate) async fn report(
             stage::description(etcd, &set, config.as_ref(), has_new_spec)
         };
         diagnosis.delay = diagnosis.delay.or_else(of_rollout);
-        let outcome = outcome(ctx, seen, &done, &diagnosis);
+        let has_written = !done.changes.is_empty();
+        let set = ctx.caches.stateful_set(etcd);
+        let may_mislead = done.has_joiners
+            || is_update_condition_stale(etcd, has_written, set.as_deref(), &seen.formed_members);
+        let is_unseen = etcd.spec.replicas > 0 && etcd.has_unseen_edit();
+        let mut outcome = outcome(ctx, seen, &done, &diagnosis);
+        if outcome == ReconcileOutcome::Succeeded && has_new_spec && may_mislead && is_unseen {
+            let step = diagnosis.delay.as_deref().unwrap_or(AWAITS_CONDITIONS);
+            outcome = ReconcileOutcome::Unfinished(Progress::UnderWay(step.to_owned()));
+        }
         if let Some((code, description)) = outcome.error() {
             report_error(ctx.operator, etcd, code, description).await;
         }
@@ -107,12 +118,9 @@ pub(crate) async fn report(
             write_status(ctx, etcd, &outcome, &diagnosis, tls_status, &done.members).await?;
         }
         let is_applied = is_due && matches!(done.result, Ok(Progress::Done | Progress::NotRenewed { .. }));
-        let has_written = !done.changes.is_empty();
         let mut recheck_request = None;
         if is_applied && requested_operation(etcd).is_some() {
-            let set = ctx.caches.stateful_set(etcd);
-            let is_stale = is_update_condition_stale(etcd, has_written, set.as_deref(), &seen.formed_members);
-            if !done.has_joiners && !is_stale {
+            if !may_mislead && !is_unseen {
                 clear(ctx.client(), etcd, OPERATION_RECONCILE).await?;
             }
             recheck_request = Some(recheck_request_after(has_written));
@@ -258,11 +266,11 @@ fn recheck_request_after(has_written: bool) -> Duration {
     }
 }
 
-/// Whether `AllMembersUpdated` is true only because the custodian hasn't seen the change yet.
+/// Whether `AllMembersUpdated` is true although members may be outdated. `has_written` says that this reconcile has
+/// changed objects, which the caches don't show yet.
 ///
-/// The annotation that has requested the reconcile has to stay for that long, because Gardener goes on as soon as it is
-/// gone and the condition is true. `has_written` says that this reconcile has changed objects, which the caches don't
-/// show yet.
+/// etcd-druid's conditions have no generation. Its clients, such as Gardener, trust them as soon as `observedGeneration`
+/// is current and the annotation that has requested the reconcile is gone. So both wait for the custodian.
 fn is_update_condition_stale(
     etcd: &Etcd,
     has_written: bool,
@@ -282,9 +290,6 @@ fn is_update_condition_stale(
             && intended.iter().any(|found| found.name == member.name_any())
     };
     let is_behind = has_written
-        || updated
-            .observed_generation
-            .is_some_and(|observed| Some(observed) < etcd.metadata.generation)
         || set.is_some_and(|set| !all_pods_have_template(set))
         || members.iter().any(has_old_options);
     updated.is_true() && is_behind && etcd.spec.replicas > 0

@@ -93,7 +93,7 @@ impl Judge {
                 "a voter has lost its volume: member {ordinal}"
             );
         }
-        if (is_healthy(world.etcd()) || satisfies_gardener(world.etcd()))
+        if (is_healthy(world.etcd()) || satisfies_etcd_druid_clients(world.etcd()))
             && spec.replicas > 0
             && let Some(difference) = difference(world, spec)
         {
@@ -320,12 +320,10 @@ pub(crate) fn is_healthy(etcd: &Value) -> bool {
         .all(holds)
 }
 
-/// Gardener doesn't look at the generation of the condition, but at the annotation with which it has requested the change.
-fn satisfies_gardener(etcd: &Value) -> bool {
+/// Clients of etcd-druid, such as Gardener, look at the generation of the status, and not at that of the condition.
+fn satisfies_etcd_druid_clients(etcd: &Value) -> bool {
     let (metadata, status) = (&etcd["metadata"], &etcd["status"]);
-    metadata["labels"]["requests"] == "true"
-        && metadata["annotations"][OPERATION].is_null()
-        && status["observedGeneration"] == metadata["generation"]
+    status["observedGeneration"] == metadata["generation"]
         && items(&status["lastErrors"]).is_empty()
         && status["ready"] == true
         && condition(etcd, all_members_updated::TYPE)["status"] == "True"

@@ -86,8 +86,7 @@ impl Life {
 
     /// Ends with a healthy cluster, and the faults of its surroundings.
     async fn create(&mut self) -> Result<()> {
-        let metadata = json!({"labels": {"requests": self.needs_requests.to_string()}});
-        let etcd = json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "metadata": metadata, "spec": self.spec().to_json()});
+        let etcd = json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "spec": self.spec().to_json()});
         self.world.lock().objects.put("etcds", ETCD, etcd);
         if self.spec().has_jwt || self.rng.random_bool(0.6) {
             self.take(Step::CreateSecret);

@@ -17,7 +17,7 @@ use serde::Serialize;
 use super::problems::is_asleep;
 use crate::{
     reasons::{self, Passing},
-    target::{Member, has_unseen_edit, is_suspended, summaries},
+    target::{Member, is_suspended, summaries},
 };
 
 /// How long the status of an Etcd may lag behind an edit or a restart. What lasts longer is a fault.
@@ -112,7 +112,7 @@ impl PlannedChange {
         let is_resized = is_processing && status.replicas.is_some_and(|pods| pods != etcd.spec.replicas);
         let between_members = [
             is_resized.then_some(Self::Scaling),
-            (is_outdated || has_unseen_edit(etcd)).then_some(Self::Updating),
+            (is_outdated || etcd.has_unseen_edit()).then_some(Self::Updating),
         ];
         causes
             .into_iter()

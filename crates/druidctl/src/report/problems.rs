@@ -20,7 +20,7 @@ use serde::Serialize;
 use crate::{
     hint::next_step,
     reasons::Subject,
-    target::{has_unseen_edit, is_suspended, path_of, summaries},
+    target::{is_suspended, path_of, summaries},
 };
 
 /// Conditions that concern the health of an Etcd, with the status of a healthy one.
@@ -193,7 +193,7 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         .flat_map(|status| &status.conditions)
         .filter_map(problem)
         .collect();
-    if has_unseen_edit(etcd) {
+    if etcd.has_unseen_edit() {
         problems.extend(problem(&Condition::new(
             all_members_updated::TYPE,
             ConditionStatus::False,

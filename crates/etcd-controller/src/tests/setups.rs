@@ -8,7 +8,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Time};
 
 use super::{rollouts::container, *};
-use crate::objects::setup::{LastServed, options_hash, template_id};
+use crate::{
+    model::operation::is_observed,
+    objects::setup::{LastServed, options_hash, template_id},
+};
 
 const OPTIONS: &str = "etcd-main-0.yaml";
 
@@ -310,7 +313,7 @@ async fn an_edit_that_may_be_a_repair_is_not_rolled_back() {
 }
 
 #[tokio::test]
-async fn a_request_stays_until_the_custodian_has_reported_on_the_change() {
+async fn request_and_generation_stay_until_the_custodian_has_reported_on_the_change() {
     let cluster = Cluster::start().await;
     let report = |status: &str, generation: i64| {
         let updated = json!({"type": "AllMembersUpdated", "status": status, "reason": "Any", "observedGeneration": generation});
@@ -325,8 +328,8 @@ async fn a_request_stays_until_the_custodian_has_reported_on_the_change() {
         &json!({"metadata": {"annotations": {annotation::OPERATION: "reconcile"}}}),
     );
     cluster.edit(&json!({"labels": {"a": "b"}})).await;
-    assert!(is_requested());
+    assert!(is_requested() && !is_observed(&cluster.etcd()));
     report("False", 3);
     cluster.reconcile().await;
-    assert!(!is_requested());
+    assert!(!is_requested() && is_observed(&cluster.etcd()));
 }

@@ -144,6 +144,15 @@ impl Etcd {
         crate::v1alpha1::find_condition(&self.status.as_ref()?.conditions, type_)
     }
 
+    /// Whether `AllMembersUpdated` is True only because the custodian hasn't seen the newest edit.
+    pub fn has_unseen_edit(&self) -> bool {
+        let updated = self.condition(crate::conditions::all_members_updated::TYPE);
+        let seen = updated
+            .filter(|updated| updated.is_true())
+            .and_then(|updated| updated.observed_generation);
+        seen.is_some() && seen < self.metadata.generation
+    }
+
     /// Name of the volume claim template.
     pub fn volume_claim_template(&self) -> &str {
         let own = self.metadata.name.as_deref().unwrap_or_default();

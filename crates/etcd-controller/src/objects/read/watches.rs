@@ -128,15 +128,15 @@ pub(crate) fn backup_secrets_inputs(etcd: &Etcd) -> impl PartialEq + Serialize +
     )
 }
 
-/// The condition `AllMembersUpdated` and its generation, while a reconcile is requested. The request's annotation is
-/// only removed when the custodian has updated that condition.
+/// The condition `AllMembersUpdated` and its generation, after an edit and while a reconcile is requested.
+/// `observedGeneration` and the removal of the request's annotation may wait for the custodian to update that condition.
 fn awaited_report(etcd: &Guarded<Etcd>) -> Option<(bool, Option<i64>)> {
-    let requested = etcd
+    let waiting = etcd
         .0
         .as_ref()
         .ok()
-        .filter(|etcd| requested_operation(etcd).is_some());
-    let updated = requested?.condition(all_members_updated::TYPE)?;
+        .filter(|etcd| etcd.has_unseen_edit() || requested_operation(etcd).is_some());
+    let updated = waiting?.condition(all_members_updated::TYPE)?;
     Some((updated.is_true(), updated.observed_generation))
 }
 
