@@ -52,6 +52,15 @@ pub mod member_fault {
     ];
 }
 
+/// Codes in `lastErrors` of an Etcd whose members go on serving, because its hibernation has failed.
+pub mod hibernation_error {
+    pub const SNAPSHOT_FAILED: &str = "FinalSnapshotFailed";
+    /// The stop has reached its limit. It is only repeated after the spec or a Secret has changed.
+    pub const SNAPSHOT_TIMED_OUT: &str = "FinalSnapshotTimedOut";
+
+    pub const ALL: [&str; 2] = [SNAPSHOT_FAILED, SNAPSHOT_TIMED_OUT];
+}
+
 /// `PolicyMet` of an Etcd: the installation's policy allows its spec. Absent until there is a violation.
 pub mod policy_met {
     pub const TYPE: &str = "PolicyMet";

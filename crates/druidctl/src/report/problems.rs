@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use api::{
     conditions::{
         all_members_ready, all_members_updated, backup_ready, bootstrapped_with_existing_cluster,
-        cluster_id_mismatch, compaction, data_volumes_ready, member as member_condition, member_fault,
-        member_summary, members_spread, policy_met, ready, shared, tls_ready, user_ready,
+        cluster_id_mismatch, compaction, data_volumes_ready, hibernation_error, member as member_condition,
+        member_fault, member_summary, members_spread, policy_met, ready, shared, tls_ready, user_ready,
     },
     takeover::{sole_operator, taken_over},
     v1alpha1::{
@@ -241,12 +241,14 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
     problems
 }
 
-/// Whether an error keeps the members from hibernating. They go on serving, so no condition shows it.
+/// Whether the members don't hibernate for lack of a final snapshot. They go on serving, so no condition shows it.
+/// Other errors don't count: they may be transient, or left from before the hibernation.
 pub(super) fn has_hibernation_failed(etcd: &Etcd) -> bool {
-    etcd.spec.replicas == 0
-        && etcd.status.as_ref().is_some_and(|status| {
-            status.replicas > Some(0) && status.last_errors.iter().any(|error| !error.is_member_fault())
-        })
+    let has_pods = etcd
+        .status
+        .as_ref()
+        .is_some_and(|status| status.replicas > Some(0));
+    etcd.spec.replicas == 0 && has_pods && hibernation_error::ALL.iter().any(|code| has_error(etcd, code))
 }
 
 /// Whether the Etcd hibernates, or is on its way there.

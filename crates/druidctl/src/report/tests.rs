@@ -293,7 +293,8 @@ fn an_etcd_whose_hibernation_fails_is_not_asleep() {
     for (replicas, pods, code, expected) in [
         (3, 3, "UnknownVoter", (Health::Healthy, "True", true)),
         (0, 3, "FinalSnapshotFailed", (Health::Degraded, "True", false)),
-        (0, 0, "PolicyRefused", (Health::Hibernated, "Asleep", true)),
+        (0, 3, "FinalSnapshotTimedOut", (Health::Degraded, "True", false)),
+        (0, 0, "FinalSnapshotFailed", (Health::Hibernated, "Asleep", true)),
     ] {
         let mut cluster = testing::healthy();
         cluster["etcd"]["spec"]["replicas"] = json!(replicas);
@@ -304,4 +305,15 @@ fn an_etcd_whose_hibernation_fails_is_not_asleep() {
         assert_eq!(found, expected, "{code}");
         assert_eq!(report.planned_change, None, "{code}");
     }
+}
+
+#[test]
+fn a_transient_error_leaves_a_hibernation_healthy() {
+    let mut cluster = testing::healthy();
+    cluster["etcd"]["spec"]["replicas"] = json!(0);
+    cluster["etcd"]["status"]["replicas"] = json!(3);
+    cluster["etcd"]["status"]["lastErrors"] = json!([{"code": "ApiServer", "description": ""}]);
+    let report = testing::report_of(&cluster);
+    assert!(report.healthy);
+    assert_eq!(report.planned_change, Some(PlannedChange::Hibernating));
 }

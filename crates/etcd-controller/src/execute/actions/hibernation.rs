@@ -24,7 +24,7 @@ mod hold;
 
 use std::time::Duration;
 
-use api::{capability::Capability, v1alpha1::Etcd};
+use api::{capability::Capability, conditions::hibernation_error, v1alpha1::Etcd};
 use futures::future::join_all;
 use kube::ResourceExt as _;
 use operator::{RequestError, cache::decoded};
@@ -60,8 +60,6 @@ pub(crate) const PODS_TERMINATE: &str = "the pods terminate";
 const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
                               one, set the annotation druid.gardener.cloud/skip-snapshot";
 const RESUMED_FOR_STORE: &str = "the members serve again, until new pods have the store that the spec names";
-/// The error code of a stop that has timed out. Such a stop is only repeated after the spec or a Secret has changed.
-const TIMED_OUT: &str = "FinalSnapshotTimedOut";
 /// The most that [`await_periodic_delta`] waits beyond one delta period.
 const MAX_DELTA_WAIT: Duration = Duration::from_mins(1);
 
@@ -144,7 +142,7 @@ async fn blocking_stop_failure(
     let uid = etcd.uid().unwrap_or_default();
     let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
     if ctx.attempts.failed_stop(&uid).is_none()
-        && let Some(reported) = errors.find(|error| error.code == TIMED_OUT)
+        && let Some(reported) = errors.find(|error| error.code == hibernation_error::SNAPSHOT_TIMED_OUT)
     {
         // This controller has restarted. The status doesn't say for which spec and Secrets the stop timed out, so the
         // current ones are assumed, and only later changes allow another stop.
@@ -329,7 +327,7 @@ fn blocked_by(failure: StopFailure) -> Progress {
     match failure {
         StopFailure::Failed(cause) => failed(&cause),
         StopFailure::TimedOut(description) => Progress::Blocked {
-            code: TIMED_OUT,
+            code: hibernation_error::SNAPSHOT_TIMED_OUT,
             description,
         },
     }
@@ -337,7 +335,7 @@ fn blocked_by(failure: StopFailure) -> Progress {
 
 fn failed(cause: &str) -> Progress {
     Progress::Blocked {
-        code: "FinalSnapshotFailed",
+        code: hibernation_error::SNAPSHOT_FAILED,
         description: format!("{NOT_HIBERNATED}: {cause}"),
     }
 }
