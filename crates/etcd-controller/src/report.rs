@@ -99,16 +99,7 @@ pub(crate) async fn report(
             stage::description(etcd, &set, config.as_ref(), has_new_spec)
         };
         diagnosis.delay = diagnosis.delay.or_else(of_rollout);
-        let has_written = !done.changes.is_empty();
-        let set = ctx.caches.stateful_set(etcd);
-        let may_mislead = done.has_joiners
-            || is_update_condition_stale(etcd, has_written, set.as_deref(), &seen.formed_members);
-        let is_unseen = etcd.spec.replicas > 0 && etcd.has_unseen_edit();
-        let mut outcome = outcome(ctx, seen, &done, &diagnosis);
-        if outcome == ReconcileOutcome::Succeeded && has_new_spec && may_mislead && is_unseen {
-            let step = diagnosis.delay.as_deref().unwrap_or(AWAITS_CONDITIONS);
-            outcome = ReconcileOutcome::Unfinished(Progress::UnderWay(step.to_owned()));
-        }
+        let outcome = outcome(ctx, seen, &done, &diagnosis);
         if let Some((code, description)) = outcome.error() {
             report_error(ctx.operator, etcd, code, description).await;
         }
@@ -120,10 +111,10 @@ pub(crate) async fn report(
         let is_applied = is_due && matches!(done.result, Ok(Progress::Done | Progress::NotRenewed { .. }));
         let mut recheck_request = None;
         if is_applied && requested_operation(etcd).is_some() {
-            if !may_mislead && !is_unseen {
+            if !may_conditions_mislead(ctx, seen, &done) && !awaits_custodian(etcd) {
                 clear(ctx.client(), etcd, OPERATION_RECONCILE).await?;
             }
-            recheck_request = Some(recheck_request_after(has_written));
+            recheck_request = Some(recheck_request_after(!done.changes.is_empty()));
         }
         let pauses = [done.rollout.next_step?, done.compare_after, recheck_request];
         let next_step = pauses.into_iter().flatten().min();
@@ -162,7 +153,15 @@ fn outcome(
         },
     };
     outcome.tolerate_starting_members(etcd, diagnosis, seen.now);
-    outcome.with(blockage)
+    match outcome.with(blockage) {
+        ReconcileOutcome::Succeeded
+            if !is_observed(etcd) && awaits_custodian(etcd) && may_conditions_mislead(ctx, seen, done) =>
+        {
+            let step = diagnosis.delay.as_deref().unwrap_or(AWAITS_CONDITIONS);
+            ReconcileOutcome::Unfinished(Progress::UnderWay(step.to_owned()))
+        }
+        outcome => outcome,
+    }
 }
 
 /// Whether the Etcd hibernates with stewards that were too old to stop etcd first, so that the backups may lack the
@@ -266,11 +265,25 @@ fn recheck_request_after(has_written: bool) -> Duration {
     }
 }
 
-/// Whether `AllMembersUpdated` is true although members may be outdated. `has_written` says that this reconcile has
-/// changed objects, which the caches don't show yet.
+/// Whether the conditions of a running Etcd still describe an earlier generation.
+fn awaits_custodian(etcd: &Etcd) -> bool {
+    etcd.spec.replicas > 0 && etcd.has_unseen_edit()
+}
+
+/// Whether the conditions may say that a change is done while it isn't.
 ///
 /// etcd-druid's conditions have no generation. Its clients, such as Gardener, trust them as soon as `observedGeneration`
-/// is current and the annotation that has requested the reconcile is gone. So both wait for the custodian.
+/// is current, the annotation that has requested the reconcile is gone, and there is no error. So the first two wait
+/// for the custodian.
+fn may_conditions_mislead(ctx: StepContext<'_>, seen: &Observed<'_>, done: &Executed) -> bool {
+    let set = ctx.caches.stateful_set(seen.etcd);
+    let has_written = !done.changes.is_empty();
+    done.has_joiners
+        || is_update_condition_stale(seen.etcd, has_written, set.as_deref(), &seen.formed_members)
+}
+
+/// Whether `AllMembersUpdated` is true although members may be outdated. `has_written` says that this reconcile has
+/// changed objects, which the caches don't show yet.
 fn is_update_condition_stale(
     etcd: &Etcd,
     has_written: bool,
