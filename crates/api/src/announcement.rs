@@ -7,9 +7,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
 use crate::{
-    annotations::RecoveryOrder,
+    annotations::{MemberOrders, RecoveryOrder},
     conditions::{member, ready},
-    labels::annotation::POD_REPLACED_AT,
     v1alpha1::{Condition, EtcdMember, EtcdMemberStatus, EtcdStatus, find_condition},
 };
 
@@ -82,13 +81,7 @@ impl AnnouncedStop {
 /// That announcement isn't on the member's record, which users may lack the right to write. There, the etcd-controller
 /// would also take it for a stop of its own, and could roll a new setup back because of it.
 fn pod_replaced_at(claim: &PersistentVolumeClaim) -> Option<Timestamp> {
-    claim
-        .metadata
-        .annotations
-        .as_ref()?
-        .get(POD_REPLACED_AT)?
-        .parse()
-        .ok()
+    MemberOrders::of(claim).pod_replaced_at
 }
 
 /// Whether the member with this claim has stopped at the time `at` to get a new volume.

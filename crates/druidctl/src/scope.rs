@@ -144,20 +144,23 @@ impl Scope {
 
     /// The claims of one Etcd or of all. They only explain planned stops, so there are none if they can't be listed.
     pub(crate) async fn claims(&self, etcd: Option<&str>) -> Vec<PersistentVolumeClaim> {
-        let label = labels::PART_OF;
-        let selector = etcd.map_or_else(|| label.to_owned(), |name| format!("{label}={name}"));
+        let selector = format!(
+            "{}={},{}",
+            labels::MANAGED_BY,
+            labels::MANAGED_BY_VALUE,
+            selector_of_etcd(labels::PART_OF, etcd)
+        );
         self.list(&selector).await.unwrap_or_default()
     }
 
     /// What the members of one Etcd or of all have recorded, in EtcdMembers or in Leases.
     pub(crate) async fn records(&self, etcd: Option<&str>) -> Result<Vec<EtcdMember>> {
-        let of_etcd = |label: &str| etcd.map_or_else(|| label.to_owned(), |name| format!("{label}={name}"));
-        let members: Vec<EtcdMember> = self.list(&of_etcd(labels::OWNED_BY)).await?;
+        let members: Vec<EtcdMember> = self.list(&selector_of_etcd(labels::OWNED_BY, etcd)).await?;
         let of_leases = format!(
             "{}={},{}",
             labels::COMPONENT,
             labels::component::MEMBER_LEASE,
-            of_etcd(labels::PART_OF)
+            selector_of_etcd(labels::PART_OF, etcd)
         );
         let leases = match self.list::<Lease>(&of_leases).await {
             // Not everybody who may read EtcdMembers may read Leases.
@@ -170,4 +173,9 @@ impl Scope {
         let records = member_record::merge(members.collect(), &leases).into_iter();
         Ok(records.filter_map(|record| record.0.clone().ok()).collect())
     }
+}
+
+/// Selects the objects whose `label` names this Etcd, or any Etcd.
+fn selector_of_etcd(label: &str, etcd: Option<&str>) -> String {
+    etcd.map_or_else(|| label.to_owned(), |name| format!("{label}={name}"))
 }
