@@ -17,7 +17,7 @@ use api::{
 };
 pub use etcd_backup::etcd::{CALL_TIMEOUT, EtcdError, call, connect, options};
 use etcd_backup::{etcd::Tls, restore::Credentials};
-use etcd_client::{Client, GetOptions, Member, MemberListResponse, StatusResponse};
+use etcd_client::{Client, GetOptions, GetResponse, Member, MemberListResponse, StatusResponse};
 use tokio::{net::TcpStream, time::timeout};
 
 use self::{logins::Login, user::StewardUser};
@@ -26,6 +26,7 @@ use crate::etcd_config::{running::RunningConfig, with_scheme};
 /// The timeout for checking whether a peer listens. One that runs accepts at once, and one that doesn't must not delay
 /// a start.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
+const LEADER_CHANGED: &str = "etcdserver: leader changed";
 
 /// How current a list of members has to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -231,13 +232,7 @@ pub async fn list_members(
     consistency: Consistency,
 ) -> Result<MemberListResponse, EtcdError> {
     if consistency == Consistency::Quorum {
-        let nothing = GetOptions::new().with_count_only();
-        let read = call(
-            "ask for a quorum",
-            CALL_TIMEOUT,
-            client.get([0_u8], Some(nothing)),
-        )
-        .await;
+        let read = call("ask for a quorum", CALL_TIMEOUT, linearizable_read(client)).await;
         if let Err(error) = read
             && !error.is_refusal_with_quorum()
         {
@@ -249,9 +244,19 @@ pub async fn list_members(
 
 /// The cluster's revision, by a linearizable read.
 pub async fn revision(client: &mut Client) -> Result<i64, EtcdError> {
-    let options = GetOptions::new().with_count_only();
-    let response = call("read the revision", CALL_TIMEOUT, client.get("\0", Some(options))).await?;
+    let response = call("read the revision", CALL_TIMEOUT, linearizable_read(client)).await?;
     Ok(response.header().map_or(0, etcd_client::ResponseHeader::revision))
+}
+
+/// A linearizable read that returns no key. etcd fails the reads that are in flight when the leader changes, also in a
+/// planned transfer, and expects its clients to repeat them. The caller sets the deadline.
+pub(crate) async fn linearizable_read(client: &mut Client) -> Result<GetResponse, etcd_client::Error> {
+    loop {
+        match client.get("\0", Some(GetOptions::new().with_count_only())).await {
+            Err(etcd_client::Error::GRpcStatus(status)) if status.message() == LEADER_CHANGED => {}
+            read => return read,
+        }
+    }
 }
 
 /// The alarms of all members, each with the member's ID. A status has them as text: `memberID:123 alarm:NOSPACE `.

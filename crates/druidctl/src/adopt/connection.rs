@@ -163,13 +163,15 @@ fn describe(
             }),
         }
     });
+    // During an election, etcd also lists "no leader" here.
+    let errors = newest.status.errors().iter();
     Ok(Cluster {
         id: cluster(newest).unwrap_or_default(),
         members: members.collect(),
         users: newest.users.clone(),
         leader: newest.status.leader(),
         faults,
-        alarms: newest.status.errors().to_vec(),
+        alarms: errors.filter(|error| error.contains("alarm:")).cloned().collect(),
         token,
     })
 }
@@ -224,9 +226,16 @@ impl Session {
 
     #[expect(clippy::disallowed_methods, reason = "the read before it makes the list linearizable")]
     async fn ask(mut self) -> Result<(Self, Answer), BoxError> {
-        self.client
+        while let Err(error) = self
+            .client
             .get([0_u8], Some(GetOptions::new().with_count_only()))
-            .await?;
+            .await
+        {
+            // etcd fails the reads that are in flight when the leader changes, and expects its clients to repeat them.
+            if !error.to_string().contains("etcdserver: leader changed") {
+                return Err(error.into());
+            }
+        }
         // The status comes first, so that the list is at least as new as its index.
         let status = self.client.status().await?;
         let members = self.client.member_list().await?.members().to_vec();

@@ -68,6 +68,8 @@ pub struct Monitor {
 struct EtcdRun {
     started: Instant,
     last_answer: Option<Instant>,
+    /// Whether the last answer named a leader.
+    had_leader: bool,
     client: StatusClient,
     /// When the voters were last dialed, and which ones were missing for a quorum.
     missing_quorum: Option<(Instant, Option<String>)>,
@@ -78,9 +80,18 @@ impl EtcdRun {
         Self {
             started: Instant::now(),
             last_answer: None,
+            had_leader: false,
             client: StatusClient::default(),
             missing_quorum: None,
         }
+    }
+
+    /// Records an answer, and returns whether to report it. The first one without a leader isn't reported: each
+    /// leadership transfer leaves the members without one for some milliseconds, which is no outage.
+    fn record_answer(&mut self, has_leader: bool) -> bool {
+        self.last_answer = Some(Instant::now());
+        let had_leader = mem::replace(&mut self.had_leader, has_leader);
+        has_leader || !had_leader
     }
 
     fn poll_interval(&self) -> Duration {
@@ -159,7 +170,9 @@ impl Monitor {
     async fn check(&mut self, run: &mut EtcdRun, config: &ConfigHash) {
         match self.query_status(run).await {
             Ok(answer) => {
-                run.last_answer = Some(Instant::now());
+                if !run.record_answer(answer.leader() != 0) {
+                    return;
+                }
                 self.refresh_lag(&answer).await;
                 self.report_answer(&answer, config);
                 restored_keys::count(&self.context.connector, &self.context.status).await;
@@ -382,6 +395,17 @@ mod tests {
             assert_eq!(ready, ConditionStatus::False);
             assert!(message.contains(expected), "{running:?}: {message}");
         }
+    }
+
+    #[test]
+    fn a_lost_leader_is_reported_if_the_next_answer_has_none_either() {
+        let mut run = EtcdRun::start();
+        assert!(run.record_answer(false), "a start without a leader");
+        assert!(run.record_answer(true));
+        assert!(!run.record_answer(false), "a leadership transfer");
+        assert!(run.record_answer(true));
+        assert!(!run.record_answer(false));
+        assert!(run.record_answer(false), "a lost quorum");
     }
 
     #[test]

@@ -22,7 +22,7 @@ use etcd_client::{Client, GetOptions, Member, ResponseHeader, StatusResponse};
 use futures::future::join_all;
 
 use super::quorum::Voters;
-use crate::etcd::{CALL_TIMEOUT, Connector, EtcdError, call, hex_id};
+use crate::etcd::{CALL_TIMEOUT, Connector, EtcdError, call, hex_id, linearizable_read};
 
 /// Why a member doesn't serve.
 #[derive(Debug)]
@@ -81,7 +81,8 @@ impl ConnectedMember {
 
     /// Makes a linearizable read to see whether the member serves, and a serializable one to tell why it doesn't.
     async fn check_reads(&self) -> Result<(), NotServing> {
-        let linearizable = self.read(GetOptions::new());
+        let mut client = self.client.clone();
+        let linearizable = call("read the database", CALL_TIMEOUT, linearizable_read(&mut client));
         match tokio::join!(linearizable, self.read_database()) {
             (_, Err(EtcdError::Timeout { after, .. })) => Err(NotServing::Busy(after)),
             (Err(EtcdError::Timeout { .. }), _) => Err(NotServing::Behind),
@@ -96,12 +97,9 @@ impl ConnectedMember {
 
     /// A serializable read, which the member answers from its own database.
     pub async fn read_database(&self) -> Result<(), EtcdError> {
-        self.read(GetOptions::new().with_serializable()).await
-    }
-
-    async fn read(&self, options: GetOptions) -> Result<(), EtcdError> {
+        let options = GetOptions::new().with_serializable().with_count_only();
         let mut client = self.client.clone();
-        let reading = client.get("\0", Some(options.with_count_only()));
+        let reading = client.get("\0", Some(options));
         call("read the database", CALL_TIMEOUT, reading).await.map(drop)
     }
 

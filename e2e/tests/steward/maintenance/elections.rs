@@ -1,4 +1,4 @@
-//! Defragmentation while leaders change, and while a member's data may be corrupt.
+//! Reads and defragmentations while leaders change, and a defragmentation while a member's data may be corrupt.
 
 use std::{
     sync::{
@@ -10,6 +10,8 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client};
+use etcd_steward::etcd::{Consistency, list_members, revision};
+use futures::future::try_join_all;
 use serde_json::{Value, json};
 use testkit::rig::{Rig, Setup};
 use tokio::{task::JoinSet, time::timeout};
@@ -64,6 +66,27 @@ async fn defragmentation_counts(rig: &Rig) -> anyhow::Result<Vec<f64>> {
         all.push(member.etcd_metric(CALLS).await?);
     }
     Ok(all)
+}
+
+/// The fence of the backups and the checks before a stop rely on these reads, and would report a failed one as a fault.
+#[tokio::test]
+async fn linearizable_reads_outlast_leadership_transfers() -> anyhow::Result<()> {
+    let rig = Rig::start(Setup {
+        backup: Value::Null,
+        ..Setup::default()
+    })
+    .await?;
+    let (moves, _task) = move_leader_repeatedly(&rig).await?;
+    let readers = rig.members.iter().map(async |member| {
+        let mut client = member.client().await?;
+        while moves.load(Ordering::Relaxed) < 6 {
+            revision(&mut client).await?;
+            list_members(&mut client, Consistency::Quorum).await?;
+        }
+        anyhow::Ok(())
+    });
+    try_join_all(readers).await?;
+    Ok(())
 }
 
 /// There are elections during a defragmentation: each member is still defragmented exactly once.
