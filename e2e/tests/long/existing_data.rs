@@ -163,8 +163,11 @@ async fn three_members_join_an_existing_cluster_and_go_on_without_it() -> anyhow
         ns.start_etcd(&manifest).await?;
 
         delete(&ns, "old").await?;
-        ns.etcdctl("t1-0", &["member", "remove", &old.id.context("an ID")?])
-            .await?;
+        // The old member has left by itself if its steward couldn't reach all three new ones yet.
+        let id = old.id.context("an ID")?;
+        if ns.etcdctl("t1-0", &["member", "list"]).await?.contains(&id) {
+            ns.etcdctl("t1-0", &["member", "remove", &id]).await?;
+        }
         manifest["spec"]["etcd"] = json!({});
         ns.apply::<Etcd>(&manifest).await?;
         let alone = ns.wait_until("t1", "go on alone", |etcd: &Etcd| {
