@@ -21,7 +21,7 @@ pub(crate) mod takeover;
 use std::{sync::Arc, time::Duration};
 
 use api::{
-    MemberOrders,
+    AppliedState, MemberOrders,
     conditions::data_volumes_ready,
     v1alpha1::{Etcd, EtcdMember},
 };
@@ -40,6 +40,7 @@ use crate::{
         cluster::{ClientEndpoints, MemberObjects, Storage},
         error::ReconcileError,
         operation::{is_observed, is_suspended, may_reconcile_spec},
+        pending_update::has_outdated_pods,
         raft_snapshots::{RaftSnapshotProgress, RaftSnapshots},
     },
     objects::{
@@ -202,6 +203,8 @@ impl Observed<'_> {
         }
         let is_forming = !self.has_formed() && self.etcd.spec.replicas > 0;
         match &self.set {
+            // A change of etcd's version may have to be prepared with the image of an old pod.
+            Some(set) if has_outdated_pods(set) && AppliedState::of(set).awaited_etcd_image.is_some() => true,
             // An etcd may serve in an unready pod, and the pods of a failed first start may still terminate.
             Some(set) => self.is_unready() || (is_forming && replicas(set) == 0),
             // Pods outlive a StatefulSet that was deleted without them.

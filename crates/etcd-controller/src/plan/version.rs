@@ -22,7 +22,10 @@ use api::{
     names::ETCD_CONTAINER,
     v1alpha1::Etcd,
 };
-use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::PodSpec};
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{Pod, PodSpec},
+};
 
 pub(crate) use self::decision::VersionStep;
 use self::decision::{Situation, next_step};
@@ -35,7 +38,10 @@ use crate::{
     },
     objects::{
         diagnose::pod::has_failed_to_pull,
-        read::{pods::container, stateful_set::replicas},
+        read::{
+            pods::{container, is_ready},
+            stateful_set::replicas,
+        },
         setup::{LastServed, is_template_unused},
     },
     observe::Observed,
@@ -85,7 +91,7 @@ pub(super) fn change(seen: &Observed<'_>, layout: &mut Layout) -> Vec<Action> {
     }
     let step = next_step(&situation);
     if cancels_downgrade || step != VersionStep::Apply {
-        let kept = kept_image(seen, applied, layout);
+        let kept = kept_image(seen, applied, situation.applied_release(), layout);
         actions.push(Action::ChangeVersion(VersionChange {
             image: std::mem::replace(&mut layout.etcd_image, kept),
             wanted,
@@ -112,26 +118,29 @@ pub(super) fn is_any_ahead_of(seen: &Observed<'_>, image: &str) -> bool {
 /// The image that the template has while the cluster is prepared for the image in `layout`. Usually that is `applied`.
 ///
 /// The preparations need running members, and may need new pods, for example for a snapshot into another store. So
-/// there are two exceptions, both within the minor version of `applied`:
+/// there are two exceptions, both within the `current` minor version:
 ///
-/// - If no pod has `applied`, or it can't be pulled, the image that has served last is used.
+/// - If no pod has `applied`, or it can't be pulled, an image that has served is used.
 /// - If no such image is known and the cluster is down, the tag of `applied` is tried in the repository that the user
 ///   has requested.
-fn kept_image(seen: &Observed<'_>, applied: String, layout: &Layout) -> String {
+fn kept_image(seen: &Observed<'_>, applied: String, current: EtcdVersion, layout: &Layout) -> String {
     let release = |image: &str| EtcdVersion::of_image(image).map(EtcdVersion::release);
     let wanted = &layout.etcd_image;
     if release(wanted) == release(&applied) {
         return wanted.clone();
     }
+    let pods = seen.pods.as_deref().unwrap_or_default();
     let record = seen.config.as_ref().and_then(LastServed::of);
-    let served = record
-        .and_then(|record| etcd_image(record.setup.template.spec.as_ref()?))
-        .filter(|served| release(served) == release(&applied));
+    let recorded = record.and_then(|record| etcd_image(record.setup.template.spec.as_ref()?));
+    // The record alone isn't enough: it keeps the earlier version if a second edit comes before an update has ended.
+    let served = recorded
+        .into_iter()
+        .chain(ready_images(pods, Some(&applied)))
+        .find(|served| [release(&applied), Some(current)].contains(&release(served)));
     let mut errors = seen.etcd.status.iter().flat_map(|status| &status.last_errors);
     let is_unproven = seen.set.as_ref().is_some_and(is_template_unused)
         || errors.any(|error| error.code == IMAGE_NOT_PULLED);
-    let mut pods = seen.pods.iter().flatten();
-    let is_down = seen.is_unready() && pods.any(|pod| has_failed_to_pull(pod, &applied, seen.now));
+    let is_down = seen.is_unready() && pods.iter().any(|pod| has_failed_to_pull(pod, &applied, seen.now));
     match served {
         Some(served) if is_unproven => served,
         None if is_down && layout.update.has_etcd_image() && release(&applied).is_some() => {
@@ -139,6 +148,14 @@ fn kept_image(seen: &Observed<'_>, applied: String, layout: &Layout) -> String {
         }
         _ => applied,
     }
+}
+
+/// The images of etcd in the ready pods. `applied` comes first if a pod has it, so that a template which works stays.
+pub(crate) fn ready_images(pods: &[Pod], applied: Option<&str>) -> Vec<String> {
+    let ready = pods.iter().filter(|pod| is_ready(pod));
+    let mut images: Vec<_> = ready.filter_map(|pod| etcd_image(pod.spec.as_ref()?)).collect();
+    images.sort_by_key(|image| Some(image.as_str()) != applied);
+    images
 }
 
 /// The image with the tag of `image` and the repository of `other`.

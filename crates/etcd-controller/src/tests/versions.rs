@@ -183,6 +183,33 @@ async fn members_go_back_after_their_data_is_converted() {
     assert_eq!(*stewards.downgrades.lock().unwrap(), ["3.5", "cancel", "3.5"]);
 }
 
+/// The snapshot before a downgrade may need new pods, and no record has the image that the members serve with.
+#[tokio::test]
+async fn a_downgrade_is_prepared_with_the_image_of_a_ready_pod() {
+    for (applied, of_last_pod, expected) in [
+        ("misspelled:3.6.16", "etcd:3.6.16", "etcd:3.6.16"),
+        ("mirror/etcd:3.6.16", "mirror/etcd:3.6.16", "mirror/etcd:3.6.16"),
+        ("etcd:no-version", "etcd:3.6.16", "etcd:3.6.16"),
+    ] {
+        let (server, stewards) = (running("3.6.16").await, Arc::<FakeStewards>::default());
+        edit(&server, |etcd| etcd["spec"]["etcd"]["image"] = json!(applied));
+        roll(&server, &stewards).await;
+        let containers = json!([{"name": "etcd", "image": of_last_pod}]);
+        server.patch::<Pod>("main-2", &json!({"spec": {"containers": containers}}));
+        let unused = json!({"readyReplicas": 3, "updatedReplicas": 0, "updateRevision": "newer"});
+        server.patch::<StatefulSet>("main", &json!({"status": unused}));
+        let no_record = json!({"annotations": {annotation::LAST_SERVED: null}});
+        server.patch::<ConfigMap>("main-config", &json!({"metadata": no_record}));
+
+        *stewards.snapshot_state.lock().unwrap() = OperationState::Running;
+        want(&server, "3.5.30");
+        for _ in 0..2 {
+            roll(&server, &stewards).await;
+        }
+        assert_eq!(image(&server), expected, "after {applied}");
+    }
+}
+
 /// etcd gives up a downgrade when a member joins, even if that leaves again.
 #[tokio::test]
 async fn pods_are_replaced_only_while_the_data_is_converted() {

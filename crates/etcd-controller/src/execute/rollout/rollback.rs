@@ -45,7 +45,7 @@ use crate::{
         read::{pods::list_pods, stateful_set::replicas},
         setup::{self, LastServed, Members, Setup},
     },
-    plan::version::{etcd_image, template_image},
+    plan::version::{etcd_image, ready_images, template_image},
 };
 
 /// How long all members have to serve with a new setup before the old one is forgotten. An etcd with too little memory
@@ -206,7 +206,8 @@ async fn roll_back(
 /// Keeps a rollback from restoring a version of etcd that can't read the data.
 ///
 /// etcd converts its data once all members have run the next minor version. In that case, `served` gets an image that
-/// reads the converted data: the applied one, or else that of a pod. Returns the data's version then.
+/// reads the converted data: that of a ready pod, the applied one, or else that of any pod. Returns the data's version
+/// then.
 fn keep_version_of_data(
     served: &mut Setup,
     applied: &StatefulSet,
@@ -227,10 +228,44 @@ fn keep_version_of_data(
         return None;
     }
     let pod_images = pods.iter().filter_map(|pod| etcd_image(pod.spec.as_ref()?));
-    let mut images = template_image(applied).into_iter().chain(pod_images);
+    let applied = template_image(applied);
+    let proven = ready_images(pods, applied.as_deref());
+    let mut images = proven.into_iter().chain(applied.clone()).chain(pod_images);
     let reads_data =
         |image: &String| EtcdVersion::of_image(image).is_none_or(|version| version >= data_version);
-    etcd.image = images.find(reads_data).or_else(|| template_image(applied));
+    etcd.image = images.find(reads_data).or(applied);
     served.template_hash = Some(hash(&served.template));
     Some(data_version)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use api::v1alpha1::EtcdMember;
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn pod(image: &str, ready: &str) -> Value {
+        json!({
+            "spec": {"containers": [{"name": ETCD_CONTAINER, "image": image}]},
+            "status": {"conditions": [{"type": "Ready", "status": ready}]},
+        })
+    }
+
+    #[test]
+    fn converted_data_is_served_with_the_image_of_a_ready_pod() {
+        let settings = json!({"etcd": {}, "stores": {}});
+        let mut served: Setup =
+            from_value(json!({"template": pod("etcd:3.5.30", "True"), "settings": settings})).unwrap();
+        let failed = pod("misspelled:3.6.16", "False");
+        let applied = from_value(json!({"spec": {"template": failed}})).unwrap();
+        let pods: Vec<Pod> = from_value(json!([failed, pod("etcd:3.6.16", "True")])).unwrap();
+        let member = json!({"metadata": {}, "spec": {}, "status": {"etcdVersion": "3.6.16"}});
+        let versions = MemberVersions::of(&[Arc::new(from_value::<EtcdMember>(member).unwrap())]);
+
+        keep_version_of_data(&mut served, &applied, &pods, versions.as_ref());
+        assert_eq!(etcd_image(&served.template.spec.unwrap()).unwrap(), "etcd:3.6.16");
+    }
 }

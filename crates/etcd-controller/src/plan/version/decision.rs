@@ -55,6 +55,11 @@ pub(crate) enum VersionStep {
 }
 
 impl Situation {
+    /// The minor version of the template. If its tag isn't a version, that of the members.
+    pub(super) fn applied_release(&self) -> EtcdVersion {
+        self.applied.unwrap_or(self.members.lowest).release()
+    }
+
     /// Whether this is the update from 3.6 to 3.7, before which the WAL may still have entries of 3.5.
     pub(super) fn needs_raft_snapshots(&self) -> bool {
         let wanted = self.wanted.release();
@@ -77,7 +82,7 @@ pub(super) fn next_step(situation: &Situation) -> VersionStep {
     let (has_pods, wants_pods) = (situation.has_pods, situation.wants_pods);
     let members = &situation.members;
     let wanted = situation.wanted.release();
-    let applied = situation.applied.unwrap_or(members.lowest).release();
+    let applied = situation.applied_release();
     let is_obsolete = |target: EtcdVersion| target.release() != wanted;
     let is_behind = |data: EtcdVersion| data.next_release() < wanted;
     if wanted > applied && members.lowest.release() >= wanted {
