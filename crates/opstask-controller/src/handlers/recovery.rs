@@ -26,6 +26,7 @@
 
 pub(super) mod offer;
 pub(super) mod outage;
+pub(super) mod phases;
 pub(super) mod plan;
 pub(super) mod survey;
 
@@ -33,8 +34,7 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use api::{
     capability::Capability,
-    conditions::task::SUCCEEDED,
-    conditions::{member as member_condition, ready},
+    conditions::{ready, task::SUCCEEDED},
     v1alpha1::{
         Condition, Etcd, EtcdMemberStatus, EtcdOpsTask, QuorumLossRecoveryConfig, Recovery, RecoveryOption,
         RecoveryPhase, RecoverySource, find_condition,
@@ -72,11 +72,6 @@ pub(super) const SNAPSHOT: &str = "Snapshot";
 const TIMEOUT: Duration = Duration::from_hours(3);
 /// How long a recovery waits for all members to answer. A pod that only restarts may have the newest data.
 const AWAIT_ALL_MEMBERS: SignedDuration = SignedDuration::from_mins(1);
-/// How long each member may take to join. Members join one at a time, and each receives the whole database.
-///
-/// The step has a limit because a member that doesn't join may need a new spec or a new volume, and both are deferred
-/// while the Etcd is locked.
-const JOIN_TIMEOUT: SignedDuration = SignedDuration::from_mins(30);
 /// Polls for progress, and for members that report in Leases. Changes of EtcdMembers trigger a reconcile at
 /// once.
 pub(super) const WAIT_FOR_MEMBERS: Execution = Execution::Waiting(Duration::from_secs(5));
@@ -151,14 +146,14 @@ impl Handler for QuorumLossRecovery {
         }
         if progress.enter(RESTORE) {
             let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Restoring).await?;
-            let execution = wait_for_restore(&recovery, surviving_data(context, &members), progress);
+            let execution = phases::wait_for_restore(&recovery, surviving_data(context, &members), progress);
             return outage::limit_recovery(execution, INSPECT, progress, clock::now());
         }
         if progress.enter(JOIN) {
             let (recovery, members) = self.advance(task, etcd, RecoveryPhase::Joining).await?;
             // The revisions that were shown belong to the replaced cluster, and must not count for a later recovery.
             set_known_revisions(&self.client, etcd, &[]).await?;
-            return wait_for_joins(&recovery, &members, progress);
+            return phases::wait_for_joins(&recovery, &members, progress);
         }
         self.unlock(task, etcd).await?;
         if preconditions::backups_enabled(etcd).is_ok() && progress.enter(SNAPSHOT) {
@@ -288,13 +283,7 @@ impl QuorumLossRecovery {
         surviving_data.check_unchanged(recovery)?;
         let result = progress.result.quorum_loss_recovery.get_or_insert_default();
         surviving_data.check_no_newer_source(&result.known_revisions, recovery.min_revision)?;
-        let stopping: Vec<_> = recovery.members.iter().map(|name| find(&members, name)).collect();
-        Ok(wait_for(
-            stopping.iter(),
-            Availability::Stopped,
-            "have stopped",
-            progress,
-        ))
+        Ok(phases::wait_for_stops(recovery, &members, progress))
     }
 
     /// Sets the phase of the recovery, and asks the members how far they are.
@@ -399,106 +388,4 @@ fn summarize(options: &[RecoveryOption]) -> String {
             (None, None) => "no backup".to_owned(),
         });
     sources.collect::<Vec<_>>().join(", ")
-}
-
-/// The member with this name. Its state is unknown if the Etcd doesn't list it any more.
-fn find(members: &[Member], name: &str) -> Member {
-    let found = members.iter().find(|member| member.name == name).cloned();
-    found.unwrap_or_else(|| Member {
-        name: name.to_owned(),
-        ..Member::default()
-    })
-}
-
-/// Completes the step when all `members` are as `wanted`, which `verb` describes.
-fn wait_for<'a>(
-    members: impl Iterator<Item = &'a Member>,
-    wanted: Availability,
-    verb: &str,
-    progress: &mut TaskProgress,
-) -> Execution {
-    let (done, others): (Vec<_>, Vec<_>) = members.partition(|member| member.is(wanted));
-    progress.message = format!("{}/{} members {verb}", done.len(), done.len() + others.len());
-    progress.percent = (100 * done.len())
-        .checked_div(done.len() + others.len())
-        .and_then(|percent| percent.try_into().ok());
-    if others.is_empty() {
-        return progress.complete(progress.message.clone());
-    }
-    if let Some(step) = progress.steps.last_mut() {
-        step.message = Some(describe(others));
-    }
-    WAIT_FOR_MEMBERS
-}
-
-/// The step `Join`: completes when each member that is in the lock, and is meant to stay, serves. Members that were
-/// silent aren't awaited: they join when they are back.
-pub(super) fn wait_for_joins(
-    recovery: &Recovery,
-    members: &[Member],
-    progress: &mut TaskProgress,
-) -> Result<Execution, TaskError> {
-    let result = progress.result.quorum_loss_recovery.as_ref();
-    if let Some(recovered) = result.and_then(|result| result.cluster_id.as_deref()) {
-        plan::check_one_cluster(members, recovered)?;
-    }
-    let joining = members
-        .iter()
-        .filter(|member| member.is_wanted && recovery.members.contains(&member.name));
-    // Each member that serves extends the limit by the time that the next one may take.
-    let serving = joining
-        .clone()
-        .filter(|member| member.is(Availability::Serving))
-        .count();
-    let limit = JOIN_TIMEOUT * i32::try_from(serving).unwrap_or(1).max(1);
-    let execution = wait_for(joining, Availability::Serving, "vote", progress);
-    let step = progress.steps.last().filter(|step| step.completed_at.is_none());
-    let started = step.and_then(|step| step.started_at.as_ref());
-    if started.is_some_and(|started| clock::now().duration_since(started.0) > limit) {
-        let message = format!(
-            "not all members have joined within {limit:#}: {}",
-            describe(members)
-        );
-        return Err(TaskError::permanent(ERROR_CODE, "MembersNotJoined", message));
-    }
-    Ok(execution)
-}
-
-/// The step `Restore`: completes when the restoring member's steward has counted the keys of the new cluster with a
-/// linearizable read. Until then, the reason for which that steward waits decides whether the task goes on.
-pub(super) fn wait_for_restore(
-    recovery: &Recovery,
-    surviving_data: SurvivingData<'_>,
-    progress: &mut TaskProgress,
-) -> Result<Execution, TaskError> {
-    let Member {
-        name, state, error, ..
-    } = find(surviving_data.members, &recovery.restoring_member);
-    if let Some(cluster) = state.recovered {
-        let (id, revision, keys) = (cluster.cluster_id, cluster.data_revision, cluster.keys);
-        let message =
-            format!("{name} has made cluster {id} of the data up to revision {revision}, with {keys} keys");
-        let result = progress.result.quorum_loss_recovery.get_or_insert_default();
-        (result.cluster_id, result.revision, result.keys) = (Some(id), Some(revision), Some(keys));
-        return Ok(progress.complete(message));
-    }
-    surviving_data.check_none_overlooked(recovery)?;
-    if let Some(error) = error {
-        return Err(TaskError::transient(ERROR_CODE, "StewardUnreachable", error));
-    }
-    let waiting = state.waiting.unwrap_or_default();
-    let message = format!("{name}: {}", waiting.message);
-    match waiting.reason.as_str() {
-        "" | member_condition::RECOVERING | member_condition::VALIDATING => {
-            progress.message = format!("{name} restores");
-            if let Some(step) = progress.steps.last_mut() {
-                step.message = Some(state.progress);
-            }
-            Ok(WAIT_FOR_MEMBERS)
-        }
-        reason @ (member_condition::RECOVERY_SOURCE_UNUSABLE
-        | member_condition::CHAIN_DAMAGED
-        | member_condition::AUTHENTICATION_LOST) => Err(TaskError::permanent(ERROR_CODE, reason, message)),
-        reason => Err(TaskError::transient(ERROR_CODE, reason, message)),
-    }
 }

@@ -48,7 +48,7 @@ use super::{
     recovery::{
         self, JOIN, QuorumLossRecovery, RESTORE, SNAPSHOT, STOP, WAIT_FOR_MEMBERS,
         outage::MEMBERS_NOT_STOPPED,
-        own_recovery, require_own_lock,
+        own_recovery, phases, require_own_lock,
         survey::{self, Member, describe},
     },
     snapshot::snapshot_result,
@@ -210,7 +210,7 @@ impl Run<'_> {
                 &members,
                 result(progress).cluster_id.as_deref().unwrap_or_default(),
             )?;
-            return recovery::wait_for_joins(&lock, &members, progress);
+            return phases::wait_for_joins(&lock, &members, progress);
         }
         self.recovery.unlock(task, etcd).await?;
         if progress.enter(SNAPSHOT) {
@@ -340,7 +340,7 @@ impl Run<'_> {
             .advance(self.task, self.etcd, RecoveryPhase::Restoring)
             .await?;
         let Some(cluster) = members.iter().find_map(|member| member.state.recovered.as_ref()) else {
-            return recovery::wait_for_restore(
+            return phases::wait_for_restore(
                 &lock,
                 recovery::surviving_data(self.context, &members),
                 progress,
