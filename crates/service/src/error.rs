@@ -31,7 +31,11 @@ pub fn error_chain(error: &dyn Error) -> String {
     let mut source = error.source();
     while let Some(error) = source {
         let message = error.to_string();
-        text = text.replace(&format!(" ({error:?})"), "");
+        let debug_form = format!(" ({error:?})");
+        // A message may end with its reason in parentheses, which is also the debug form of a unit variant.
+        if !message.contains(&debug_form) {
+            text = text.replace(&debug_form, "");
+        }
         if !text.contains(&message) {
             text = format!("{text}: {message}");
         }
@@ -43,6 +47,20 @@ pub fn error_chain(error: &dyn Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keeps_a_reason_that_looks_like_the_debug_form() {
+        #[derive(Debug, thiserror::Error)]
+        #[error("restore: {0}")]
+        struct Outer(#[source] CredentialsMissing);
+        #[derive(Debug, thiserror::Error)]
+        #[error("no login (CredentialsMissing)")]
+        struct CredentialsMissing;
+        assert_eq!(
+            error_chain(&Outer(CredentialsMissing)),
+            "restore: no login (CredentialsMissing)"
+        );
+    }
 
     #[test]
     fn omits_sources_that_the_message_contains() {
