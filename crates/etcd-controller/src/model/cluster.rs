@@ -119,6 +119,8 @@ pub struct Layout {
     pub etcd_image: String,
     /// The volumes that the StatefulSet creates.
     pub storage: Storage,
+    /// What this reconcile has recorded on the StatefulSet before it enlarged a claim. The apply must keep that.
+    pub recorded_storage: Option<Storage>,
     /// The outdated claims, by ordinal, of which the rollout may choose the next one to be replaced.
     pub outdated_claims: BTreeMap<u32, PersistentVolumeClaim>,
     /// The kinds of objects in which the members report.

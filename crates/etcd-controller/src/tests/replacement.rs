@@ -177,6 +177,22 @@ async fn a_spare_member_stands_in_for_an_only_one_although_the_controller_keeps_
 }
 
 #[tokio::test]
+async fn an_enlargement_can_be_taken_back_after_a_crash_halfway() {
+    let cluster = Cluster::start(3).await;
+    cluster.edit(3, "storageCapacity", "10Gi");
+    for writes in (1..10).take_while(|_| cluster.claims()[0] == "old 8Gi") {
+        cluster.server.crash_after(Some(writes));
+        cluster.run(1).await;
+    }
+    assert_eq!(cluster.claims()[0], "old 10Gi");
+    assert_eq!(size_of_new_volumes(&cluster.server).as_deref(), Some("8Gi"));
+    cluster.server.crash_after(None);
+    cluster.edit(3, "storageCapacity", "8Gi");
+    cluster.run(22).await;
+    assert_eq!(cluster.claims(), ["old 8Gi"; 3]);
+}
+
+#[tokio::test]
 async fn a_class_without_volumes_costs_no_member_and_can_be_taken_back_or_corrected() {
     for (members, class) in [(1, "old"), (1, "new"), (3, "old"), (3, "new")] {
         let cluster = Cluster::start(members).await;
