@@ -57,7 +57,7 @@ use crate::{
         build::{build, network_policy::network_policy},
         context::StepContext,
         write::{
-            claims::mark_claim,
+            claims::{forget_resize, mark_claim},
             protected_secrets::{self, protect_secrets},
         },
     },
@@ -215,6 +215,12 @@ impl Executor {
                 Action::MarkClaim(ordinal, mark) => {
                     if let Some(claim) = seen.claim(*ordinal) {
                         mark_claim(ctx.client(), claim, *mark).await?;
+                    }
+                    Progress::Done
+                }
+                Action::ForgetResize(ordinal) => {
+                    if let Some(claim) = seen.claim(*ordinal) {
+                        forget_resize(ctx.client(), claim).await?;
                     }
                     Progress::Done
                 }

@@ -97,6 +97,8 @@ pub(crate) enum Action {
     ResizeVolumes,
     /// Changes the mark on the claim of this ordinal.
     MarkClaim(u32, Option<Mark>),
+    /// Removes the record of its last resize from the claim of this ordinal.
+    ForgetResize(u32),
     /// Removes the member of this ordinal from the cluster, and deletes its claim and its pod.
     ReplaceVolume(u32),
 }
@@ -118,7 +120,9 @@ impl Action {
     fn concerns_members(&self) -> bool {
         match self {
             Self::Wait(progress) => !matches!(progress, Progress::Done | Progress::NotRenewed { .. }),
-            Self::ForgetRaftSnapshots | Self::ResizeVolumes | Self::MarkClaim(..) => false,
+            Self::ForgetRaftSnapshots | Self::ResizeVolumes | Self::MarkClaim(..) | Self::ForgetResize(_) => {
+                false
+            }
             Self::Hibernate(_)
             | Self::Resume(_)
             | Self::RemoveMember { .. }
@@ -187,6 +191,7 @@ fn plan_spec(
     let version_change = version::change(seen, &mut layout);
     let scaling = scaling::scale(seen, cluster, replacement.members(), &mut layout)?;
     let mut actions: Vec<_> = replacement.marks().collect();
+    actions.extend(replacement.obsolete_resizes());
     actions.extend(route_clients(seen, &mut layout));
     actions.extend(scaling);
     // Without members, TLS is switched when the cluster wakes up.

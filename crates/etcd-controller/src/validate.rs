@@ -117,8 +117,12 @@ fn volume(etcd: &Etcd, referenced: &Referenced) -> Result<VolumeOptions, Validat
     let storage = Storage::wanted_by(&etcd.spec).map_err(invalid_quantity("spec.storageCapacity"))?;
     let set = referenced.stateful_set.as_ref();
     Ok(VolumeOptions {
+        etcd_uid: etcd.uid().unwrap_or_default(),
         claim_template: etcd.volume_claim_template().to_owned(),
-        before: set.and_then(|set| storage_before(set, &storage)),
+        before: match set {
+            Some(set) => storage_before(set, &storage),
+            None => Some(storage.clone()),
+        },
         storage,
         is_size_explicit: etcd.spec.storage_capacity.is_some(),
     })

@@ -126,7 +126,6 @@ impl Server {
             _ if !self.carries_out_write() => status(503),
             Method::DELETE if path.ends_with("/etcdmembers") => self.delete_all(&path),
             Method::DELETE => self.delete(&path, &body["preconditions"]["uid"]),
-            Method::PATCH if is_dry_run => self.read(&path),
             Method::POST if is_dry_run => self.check(body.clone()),
             Method::POST => {
                 let name = body["metadata"]["name"]

@@ -147,6 +147,9 @@ keys! {
     /// When the requested size last changed.
     RESIZED_AT = "druid.gardener.cloud/resized-at",
         on "member's claim", by [EtcdController], for [Custodian];
+    /// The UID of the Etcd for which the requested size last changed, and its `storageCapacity` at that time.
+    RESIZED_FOR = "druid.gardener.cloud/resized-for",
+        on "member's claim", by [EtcdController], for [EtcdController];
     /// The part of the claim in a change of the storage class or to a lower size: `outdated` until it is its turn, `leaving`
     /// while its member leaves the cluster, and `spare` if its member only stands in for an only one.
     REPLACEMENT = "druid.gardener.cloud/replacement",

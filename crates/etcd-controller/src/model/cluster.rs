@@ -119,8 +119,6 @@ pub struct Layout {
     pub etcd_image: String,
     /// The volumes that the StatefulSet creates.
     pub storage: Storage,
-    /// What this reconcile has recorded on the StatefulSet before it enlarged a claim. The apply must keep that.
-    pub recorded_storage: Option<Storage>,
     /// The outdated claims, by ordinal, of which the rollout may choose the next one to be replaced.
     pub outdated_claims: BTreeMap<u32, PersistentVolumeClaim>,
     /// The kinds of objects in which the members report.
@@ -398,13 +396,16 @@ pub struct PodDefaults {
 /// The members' data volumes.
 #[derive(Debug, Clone)]
 pub struct VolumeOptions {
+    /// The UID of the Etcd. Claims may be left from an earlier Etcd of the same name.
+    pub etcd_uid: String,
     /// Name of the volume claim template.
     pub claim_template: String,
     pub storage: Storage,
     /// Whether the spec sets `storageCapacity`. The default size is no reason to shrink a volume.
     pub is_size_explicit: bool,
     /// The class and size before an edit that the StatefulSet doesn't follow yet; equal to `storage` without such an
-    /// edit. `None` if no StatefulSet records them, as when another operator or release has applied it last.
+    /// edit, or without a StatefulSet. `None` if it doesn't record them, as when another operator or release has applied
+    /// it last.
     pub before: Option<Storage>,
 }
 

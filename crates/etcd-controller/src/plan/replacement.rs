@@ -204,6 +204,13 @@ impl<'a> Replacement<'a> {
         })
     }
 
+    /// The actions that remove [obsolete](ComparedClaim::has_obsolete_resize) records of resizes.
+    pub(super) fn obsolete_resizes(&self) -> impl Iterator<Item = Action> {
+        self.claims()
+            .filter(|(_, found)| found.has_obsolete_resize())
+            .map(|(ordinal, _)| Action::ForgetResize(ordinal))
+    }
+
     /// Plans the next step, and offers the outdated claims to the rollout in `layout`. It offers none while another
     /// change `is_under_way`.
     pub(super) fn next_step(&self, layout: &mut Layout, is_under_way: bool) -> Option<Action> {

@@ -19,7 +19,7 @@ use kube::ResourceExt as _;
 use crate::{
     model::cluster::{Storage, VolumeOptions},
     objects::read::{
-        claims::Mark,
+        claims::{Mark, ResizedFor},
         stateful_set::{STORAGE, requested_storage},
     },
 };
@@ -54,9 +54,9 @@ impl ComparedClaim<'_> {
         // If the spec names no class any more, a claim that got no volume of the old class is to try the default one.
         let other_class = self.has_other_class() || (self.delivered().is_none() && wanted.class.is_none());
         let too_large = self.volume.is_size_explicit && self.is_too_large();
-        let is_edited = self.volume.before.as_ref().is_some_and(|before| {
-            (other_class && before.class != wanted.class) || (too_large && before.capacity > wanted.capacity)
-        });
+        let before = self.volume.before.as_ref();
+        let is_edited = (other_class && before.is_some_and(|before| before.class != wanted.class))
+            || (too_large && self.capacity_before() > Some(wanted.capacity));
         // Taking the edit back doesn't bring back a claim that is being deleted.
         let still_differs = other_class || too_large || self.claim.metadata.deletion_timestamp.is_some();
         match Mark::of(self.claim).filter(|_| still_differs) {
@@ -65,6 +65,25 @@ impl ComparedClaim<'_> {
             Some(Mark::Spare) if self.delivered().is_some() => Some(Mark::Outdated),
             Some(Mark::Spare) | None => is_edited.then_some(Mark::Outdated),
         }
+    }
+
+    /// The size that an earlier spec of this Etcd has asked for. The claim may have followed a spec that the
+    /// StatefulSet never did, so the records of both count.
+    fn capacity_before(self) -> Option<u64> {
+        let of_set = self.volume.before.as_ref()?.capacity;
+        Some(of_set).max(self.resized_for())
+    }
+
+    /// The size in this Etcd's spec when the claim was last resized.
+    fn resized_for(self) -> Option<u64> {
+        let spec = ResizedFor::of(self.claim)?;
+        (spec.etcd_uid == self.volume.etcd_uid).then_some(spec.capacity)
+    }
+
+    /// Whether the claim is kept although it was resized for a larger size, as after `storageCapacity` was removed. With
+    /// that record, a later edit would count as a lowering even if it isn't one.
+    pub(crate) fn has_obsolete_resize(self) -> bool {
+        self.resized_for() > Some(self.volume.storage.capacity) && self.mark().is_none()
     }
 
     /// Whether the claim has a volume that is to be replaced.
@@ -142,7 +161,7 @@ impl ComparedClaim<'_> {
 
 #[cfg(test)]
 mod tests {
-    use api::labels::annotation::REPLACEMENT;
+    use api::labels::annotation::{REPLACEMENT, RESIZED_FOR};
     use serde_json::{Value, from_value, json};
 
     use super::{ClaimStep::*, *};
@@ -161,6 +180,7 @@ mod tests {
 
     fn wanted(class: Option<&str>) -> VolumeOptions {
         VolumeOptions {
+            etcd_uid: "this".to_owned(),
             claim_template: String::new(),
             storage: Storage {
                 class: class.map(str::to_owned),
@@ -198,6 +218,29 @@ mod tests {
                 volume: &wanted(None),
             };
             assert_eq!(compared.next_step(is_edited), expected, "{claim}");
+        }
+    }
+
+    #[test]
+    fn an_enlarged_claim_is_only_outdated_if_this_etcd_has_asked_for_more() {
+        let volume = VolumeOptions {
+            before: Some(wanted(None).storage),
+            ..wanted(None)
+        };
+        for (etcd_uid, capacity, expected) in [
+            ("this", 2 * WANTED, Some(Mark::Outdated)),
+            // An autoscaler has enlarged the claim since.
+            ("this", WANTED, None),
+            ("earlier", 2 * WANTED, None),
+        ] {
+            let mut found = claim(None, "4Gi", Some("4Gi"));
+            let resized_for = json!({"etcdUID": etcd_uid, "capacity": capacity}).to_string();
+            found["metadata"] = json!({"annotations": {RESIZED_FOR: resized_for}});
+            let compared = ComparedClaim {
+                claim: &from_value(found).unwrap(),
+                volume: &volume,
+            };
+            assert_eq!(compared.mark(), expected, "{resized_for}");
         }
     }
 

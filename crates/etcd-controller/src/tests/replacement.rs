@@ -177,19 +177,36 @@ async fn a_spare_member_stands_in_for_an_only_one_although_the_controller_keeps_
 }
 
 #[tokio::test]
-async fn an_enlargement_can_be_taken_back_after_a_crash_halfway() {
-    let cluster = Cluster::start(3).await;
-    cluster.edit(3, "storageCapacity", "10Gi");
-    for writes in (1..10).take_while(|_| cluster.claims()[0] == "old 8Gi") {
+async fn an_enlargement_can_be_taken_back_after_a_crash_at_any_write() {
+    let mut sizes_of_set = Vec::new();
+    for writes in 1..=12 {
+        let cluster = Cluster::start(3).await;
+        cluster.edit(3, "storageCapacity", "10Gi");
         cluster.server.crash_after(Some(writes));
         cluster.run(1).await;
+        if cluster.claims()[0] == "old 10Gi" {
+            sizes_of_set.push(size_of_new_volumes(&cluster.server));
+        }
+        cluster.server.crash_after(None);
+        cluster.edit(3, "storageCapacity", "8Gi");
+        cluster.run(22).await;
+        assert_eq!(cluster.claims(), ["old 8Gi"; 3], "after {writes} writes");
     }
-    assert_eq!(cluster.claims()[0], "old 10Gi");
-    assert_eq!(size_of_new_volumes(&cluster.server).as_deref(), Some("8Gi"));
-    cluster.server.crash_after(None);
-    cluster.edit(3, "storageCapacity", "8Gi");
-    cluster.run(22).await;
-    assert_eq!(cluster.claims(), ["old 8Gi"; 3]);
+    // The crashes have met the old StatefulSet, none, and the new one.
+    sizes_of_set.dedup();
+    assert_eq!(sizes_of_set, [Some("8Gi".into()), None, Some("10Gi".into())]);
+}
+
+#[tokio::test]
+async fn enlarged_volumes_stay_when_the_size_is_removed_and_then_set_above_the_default() {
+    let cluster = Cluster::start(3).await;
+    for size in [Some("50Gi"), None, Some("20Gi")] {
+        want(&cluster.server, 3, |etcd| {
+            etcd["spec"]["storageCapacity"] = json!(size)
+        });
+        cluster.run(5).await;
+        assert_eq!(cluster.claims(), ["old 50Gi"; 3], "{size:?}");
+    }
 }
 
 #[tokio::test]

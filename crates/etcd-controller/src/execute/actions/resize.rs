@@ -7,9 +7,8 @@
 //!
 //! - The layout gets the new volumes only if no claim's resize was refused, and a dry run admits the new StatefulSet.
 //!   Otherwise the old one could be deleted without a successor.
-//! - The StatefulSet records a larger size before a claim gets it. Otherwise, after a crash or a refusal halfway, taking
-//!   the edit back wouldn't count as an edit, and the enlarged claims would stay. A size that all claims refuse in a dry
-//!   run isn't recorded, so taking it back replaces no volume.
+//! - A claim records the spec for which it is resized, atomically with the resize. Otherwise, after a crash or a refusal
+//!   halfway, taking the edit back wouldn't count as an edit, and the enlarged claims would stay.
 //! - A claim is only deleted here if it never got a volume. An optimistic lock covers the race with its binding.
 //!
 //! # Example
@@ -18,7 +17,7 @@
 //! 20Gi. If the storage class allows no expansion, the claims and the StatefulSet keep 10Gi, and the rest of the edit
 //! is still applied.
 
-use api::{AppliedState, labels::annotation, names, quantity, v1alpha1::Etcd};
+use api::{labels::annotation, names, quantity, v1alpha1::Etcd};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{
     Client, ResourceExt as _,
@@ -30,9 +29,8 @@ use service::clock;
 use tracing::info;
 
 use crate::{
-    execute::apply::setup::{read, rewrite_set},
     model::{
-        cluster::{Layout, Storage, ValidatedCluster},
+        cluster::{Layout, ValidatedCluster, VolumeOptions},
         error::{ChildError, ReconcileError},
         operation::is_observed,
         progress::Progress,
@@ -41,7 +39,7 @@ use crate::{
         build::stateful_set::stateful_set,
         context::StepContext,
         read::{
-            claims::Claims,
+            claims::{Claims, ResizedFor},
             pods::{list_pods, pod_of},
             stateful_set::STORAGE,
         },
@@ -78,21 +76,7 @@ pub(crate) async fn resize_volumes(
     for (ordinal, claim) in claims.range(..layout.replicas) {
         progress = progress.and(match (ComparedClaim { claim, volume }).next_step(is_edited) {
             ClaimStep::Keep => Progress::Done,
-            ClaimStep::Request(size) => {
-                let dry_run = PatchParams::default().dry_run();
-                if let Some(before) = layout.recorded_storage.as_ref().or(volume.before.as_ref())
-                    && before.capacity < wanted.capacity
-                    && request(ctx.client(), claim, size, &dry_run).await? == Progress::Done
-                {
-                    let enlarged = Storage {
-                        class: before.class.clone(),
-                        capacity: wanted.capacity,
-                    };
-                    record_storage(ctx, etcd, &enlarged).await?;
-                    layout.recorded_storage = Some(enlarged);
-                }
-                request(ctx.client(), claim, size, &PatchParams::default()).await?
-            }
+            ClaimStep::Request(size) => request(ctx.client(), claim, size, volume).await?,
             ClaimStep::Recreate => {
                 // Until the StatefulSet has the volumes of the spec, it would create the same claim again.
                 if is_applied {
@@ -123,31 +107,29 @@ pub(crate) async fn resize_volumes(
     Ok(progress)
 }
 
-/// Records on the StatefulSet with which volumes the next spec is to be compared.
-async fn record_storage(ctx: StepContext<'_>, etcd: &Etcd, storage: &Storage) -> Result<(), ReconcileError> {
-    let (_, Some(mut set)) = read(ctx, etcd).await? else {
-        return Ok(());
-    };
-    AppliedState::edit(&mut set, |state| state.storage = Some(json!(storage)));
-    rewrite_set(ctx, set).await
-}
-
 /// Sets the size that a claim requests. Returns `Blocked` if the API server refuses it.
 async fn request(
     client: &Client,
     claim: &PersistentVolumeClaim,
     size: u64,
-    params: &PatchParams,
+    volume: &VolumeOptions,
 ) -> Result<Progress, RequestError> {
     let (name, size) = (claim.name_any(), quantity::from_bytes(size).0);
+    let resized_for = ResizedFor {
+        etcd_uid: volume.etcd_uid.clone(),
+        capacity: volume.storage.capacity,
+    };
+    let annotations = json!({
+        annotation::RESIZED_AT: clock::now(),
+        annotation::RESIZED_FOR: json!(resized_for).to_string(),
+    });
     // The UID is a precondition, in case another claim has got this name since.
     let patch = Patch::Merge(json!({
-        "metadata": {"uid": claim.uid(), "annotations": {annotation::RESIZED_AT: clock::now()}},
+        "metadata": {"uid": claim.uid(), "annotations": annotations},
         "spec": {"resources": {"requests": {STORAGE: size}}},
     }));
     let api = beside::<PersistentVolumeClaim>(client, claim);
-    match api.patch(&name, params, &patch).await {
-        Ok(_) if params.dry_run => Ok(Progress::Done),
+    match api.patch(&name, &PatchParams::default(), &patch).await {
         Ok(_) => {
             info!(claim = name, size, "requested another size of a volume");
             Ok(Progress::Done)

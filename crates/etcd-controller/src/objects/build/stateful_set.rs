@@ -59,8 +59,7 @@ pub fn stateful_set(cluster: &ValidatedCluster, layout: &Layout) -> StatefulSet 
     };
     AppliedState::edit(&mut set, |state| {
         state.template_hash = Some(template_hash);
-        let recorded = layout.recorded_storage.as_ref();
-        state.storage = Some(json!(recorded.unwrap_or_else(|| applied_storage(cluster))));
+        state.storage = Some(json!(applied_storage(cluster)));
         state.initial_cluster = Some(initial_cluster(cluster, layout.replicas));
     });
     set

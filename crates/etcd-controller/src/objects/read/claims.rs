@@ -10,6 +10,7 @@ use api::{
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Client, ResourceExt as _};
 use operator::RequestError;
+use serde::{Deserialize, Serialize};
 
 use crate::{model::ownership::check_claim, objects::requests::list};
 
@@ -27,6 +28,21 @@ pub(crate) async fn list_claims(client: &Client, etcd: &Etcd) -> Result<Claims, 
         Some((names::ordinal(&name, Some(template), &claim.name_any())?, claim))
     };
     Ok(own.filter_map(with_ordinal).collect())
+}
+
+/// The spec for which a claim was last resized. It is stored in [`annotation::RESIZED_FOR`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ResizedFor {
+    #[serde(rename = "etcdUID")]
+    pub(crate) etcd_uid: String,
+    /// In bytes.
+    pub(crate) capacity: u64,
+}
+
+impl ResizedFor {
+    pub(crate) fn of(claim: &PersistentVolumeClaim) -> Option<Self> {
+        serde_json::from_str(claim.annotations().get(annotation::RESIZED_FOR)?).ok()
+    }
 }
 
 /// The role of a claim in a replacement of volumes. It is stored in [`annotation::REPLACEMENT`].

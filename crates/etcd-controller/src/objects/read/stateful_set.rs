@@ -13,8 +13,7 @@ pub(crate) fn storage(set: &StatefulSet) -> Option<Storage> {
     requested_storage(claims.first()?)
 }
 
-/// The volumes of the last spec that the StatefulSet is known to have followed, with a larger size if a claim has been
-/// enlarged since.
+/// The volumes of the last spec that the StatefulSet is known to have followed.
 pub(crate) fn applied_storage(set: &StatefulSet) -> Option<Storage> {
     serde_json::from_value(AppliedState::of(set).storage?).ok()
 }

@@ -34,15 +34,32 @@ pub(crate) async fn own_claim(
     Ok(claim)
 }
 
-/// Sets or removes the mark of a claim. The UID in the patch makes it fail if another claim has got the name meanwhile.
+/// Sets or removes the mark of a claim.
 pub(crate) async fn mark_claim(
     client: &Client,
     claim: &PersistentVolumeClaim,
     mark: Option<Mark>,
 ) -> Result<(), RequestError> {
-    let annotations = json!({annotation::REPLACEMENT: mark.map(Mark::as_str)});
-    let fields = json!({"metadata": {"uid": claim.uid(), "annotations": annotations}});
-    let action = format!("mark PersistentVolumeClaim {}", claim.name_any());
+    annotate(client, claim, annotation::REPLACEMENT, mark.map(Mark::as_str)).await
+}
+
+/// Removes the record of the spec for which a claim was last resized.
+pub(crate) async fn forget_resize(
+    client: &Client,
+    claim: &PersistentVolumeClaim,
+) -> Result<(), RequestError> {
+    annotate(client, claim, annotation::RESIZED_FOR, None).await
+}
+
+/// Sets or removes an annotation. The UID in the patch makes it fail if another claim has got the name meanwhile.
+async fn annotate(
+    client: &Client,
+    claim: &PersistentVolumeClaim,
+    key: &str,
+    value: Option<&str>,
+) -> Result<(), RequestError> {
+    let fields = json!({"metadata": {"uid": claim.uid(), "annotations": {key: value}}});
+    let action = format!("annotate PersistentVolumeClaim {}", claim.name_any());
     patch(client, claim, &fields, &action).await
 }
 
