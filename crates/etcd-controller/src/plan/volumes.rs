@@ -80,10 +80,16 @@ impl ComparedClaim<'_> {
         (spec.etcd_uid == self.volume.etcd_uid).then_some(spec.capacity)
     }
 
-    /// Whether the claim is kept although it was resized for a larger size, as after `storageCapacity` was removed. With
-    /// that record, a later edit would count as a lowering even if it isn't one.
+    /// Whether the claim's record of its last resize has to go, so that no later edit is mistaken for a lowering.
+    ///
+    /// The record is only needed while it is ahead of the StatefulSet's. It also goes if `storageCapacity` was removed,
+    /// because that keeps a larger volume.
     pub(crate) fn has_obsolete_resize(self) -> bool {
-        self.resized_for() > Some(self.volume.storage.capacity) && self.mark().is_none()
+        let volume = self.volume;
+        self.resized_for().is_some_and(|size| {
+            let is_ahead = volume.before.as_ref().is_some_and(|set| size > set.capacity);
+            !is_ahead || (!volume.is_size_explicit && size > volume.storage.capacity)
+        })
     }
 
     /// Whether the claim has a volume that is to be replaced.
@@ -241,6 +247,32 @@ mod tests {
                 volume: &volume,
             };
             assert_eq!(compared.mark(), expected, "{resized_for}");
+        }
+    }
+
+    #[test]
+    fn the_record_of_a_resize_stays_while_only_it_can_show_a_lowering() {
+        // The edit to 4Gi is taken back while the volume is still growing.
+        let mut found = claim(None, "4Gi", Some("2Gi"));
+        let resized_for = json!({"etcdUID": "this", "capacity": 2 * WANTED}).to_string();
+        found["metadata"] = json!({"annotations": {RESIZED_FOR: resized_for}});
+        let claim = &from_value(found).unwrap();
+        for (size_of_set, is_size_explicit, is_obsolete) in [
+            (Some(WANTED), true, false),
+            (Some(WANTED), false, true),
+            (Some(2 * WANTED), true, true),
+            (None, true, true),
+        ] {
+            let volume = &VolumeOptions {
+                before: size_of_set.map(|capacity| Storage {
+                    class: None,
+                    capacity,
+                }),
+                is_size_explicit,
+                ..wanted(None)
+            };
+            let compared = ComparedClaim { claim, volume };
+            assert_eq!(compared.has_obsolete_resize(), is_obsolete, "{volume:?}");
         }
     }
 

@@ -202,7 +202,7 @@ async fn enlarged_volumes_stay_when_the_size_is_removed_and_then_set_above_the_d
     let cluster = Cluster::start(3).await;
     for size in [Some("50Gi"), None, Some("20Gi")] {
         want(&cluster.server, 3, |etcd| {
-            etcd["spec"]["storageCapacity"] = json!(size)
+            etcd["spec"]["storageCapacity"] = json!(size);
         });
         cluster.run(5).await;
         assert_eq!(cluster.claims(), ["old 50Gi"; 3], "{size:?}");
