@@ -32,6 +32,8 @@ const STEP_TIMEOUT: Duration = Duration::from_mins(10);
 /// Starts the old cluster with a `change` of its StatefulSet, and returns the address of its Service.
 async fn apply_old(ns: &TestNamespace, change: impl FnOnce(&mut Value)) -> Result<String> {
     let [client, headless, secret, mut set]: [Value; 4] = serde_saphyr::from_str(OLD)?;
+    // A pod without requests starves beside the other scenarios, and etcd then takes seconds to check a password.
+    set["spec"]["template"]["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "100m"}});
     change(&mut set);
     let service = ns.apply::<Service>(&client).await?;
     ns.apply::<Service>(&headless).await?;

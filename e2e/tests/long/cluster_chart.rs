@@ -24,7 +24,7 @@ async fn put_as_user(ns: &TestNamespace, pod: &str, key: &str) -> Result<String>
     let args = [&tls[..], &patience, &["put", key, "7"]].concat();
     let container = json!({
         "name": "app", "image": image, "imagePullPolicy": "IfNotPresent", "command": ["etcdctl"], "args": args, "env": env,
-        "volumeMounts": [{"name": "etcd", "mountPath": "/etcd"}],
+        "volumeMounts": [{"name": "etcd", "mountPath": "/etcd"}], "resources": {"requests": {"cpu": "50m"}},
         "securityContext": {
             "runAsNonRoot": true, "runAsUser": 65532, "allowPrivilegeEscalation": false,
             "capabilities": {"drop": ["ALL"]}, "seccompProfile": {"type": "RuntimeDefault"},
