@@ -102,7 +102,7 @@ impl ReconcileOutcome {
         let has_just_started = etcd
             .condition(ready::TYPE)
             .is_some_and(|ready| ready.is_true() && changed_within(ready, FAULT_GRACE_PERIOD));
-        let are_starting = has_just_started || (diagnosis.misses_members() && (wakes_up || were_all_ready));
+        let are_starting = wakes_up || has_just_started || (diagnosis.misses_members() && were_all_ready);
         if let Self::Unfinished(Progress::Blocked { code, description }) = self
             && [StewardError::UNREACHABLE, StewardError::PRECONDITION].contains(code)
             && are_starting
@@ -398,6 +398,20 @@ mod tests {
                 again = status(&etcd(&again), None, &outcome, &Diagnosis::default(), None, None);
             }
             assert_eq!(first, again, "{outcome:?}");
+        }
+    }
+
+    /// The pods may become ready during the reconcile, before the custodian has reported the quorum.
+    #[test]
+    fn a_failed_call_is_no_error_until_the_cluster_has_woken_up() {
+        for had_quorum in [false, true] {
+            let mut outcome = ReconcileOutcome::Unfinished(Progress::Blocked {
+                code: StewardError::UNREACHABLE,
+                description: "etcdserver: unhealthy cluster".to_owned(),
+            });
+            let etcd = etcd(&json!({"hadQuorum": had_quorum}));
+            outcome.tolerate_starting_members(&etcd, &Diagnosis::default(), clock::now());
+            assert_eq!(outcome.error().is_some(), had_quorum);
         }
     }
 
