@@ -124,7 +124,7 @@ async fn a_mass_deletion_is_read_without_fragments() -> anyhow::Result<()> {
 
 /// While the store is down, events wait in etcd, not in the steward's memory.
 #[tokio::test]
-async fn events_wait_in_etcd_while_the_store_is_down() -> anyhow::Result<()> {
+async fn the_events_of_a_large_database_wait_in_etcd_while_the_store_is_down() -> anyhow::Result<()> {
     let rig = Rig::start(single(
         json!({
             "deltaSnapshotPeriod": "1s", "fullSnapshotSchedule": "0 0 1 1 *", "deltaSnapshotMemoryLimit": "16Mi",

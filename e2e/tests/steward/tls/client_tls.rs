@@ -152,13 +152,13 @@ async fn restarts_for_defragmentation(client_tls: bool, steward: serde_json::Val
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_gateway_a_defragmentation_restarts_no_etcd() -> anyhow::Result<()> {
+async fn without_the_gateway_a_large_database_is_defragmented_without_a_restart() -> anyhow::Result<()> {
     ensure!(!restarts_for_defragmentation(true, json!({})).await?);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_setting_decides_on_the_restart_for_a_defragmentation() -> anyhow::Result<()> {
+async fn the_setting_decides_on_the_restart_to_defragment_a_large_database() -> anyhow::Result<()> {
     // Each is the opposite of the default.
     for restarts in [true, false] {
         let setting = json!({"defragmentationRestart": restarts});
