@@ -122,7 +122,7 @@ shake runs="20" seed=`date +%s` parallel="4": build
 [group("by hand")]
 power *filter: build
     {{ tools }} syscall-gate
-    {{ scenarios }} --profile unlimited --success-output immediate --test-threads 4 --test power {{ filter }}
+    {{ scenarios }} --profile unlimited --success-output immediate --test-threads 6 --test power {{ filter }}
 
 # The shaker in the dev cluster: random edits, mistakes, tasks, kills and evictions. `shake-cluster 1 17` repeats seed 17
 [group("by hand")]
