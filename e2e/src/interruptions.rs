@@ -1,5 +1,5 @@
 //! Faults between Druid and the API server: controllers that die at each of their writes, and an API server that lags.
-//! The controllers of the test replace the installed ones, so a scenario with them needs the cluster alone.
+//! Each scenario has its own controllers, which manage only its namespace, so other scenarios can run beside it.
 
 mod controllers;
 mod crash;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, ensure};
 
 use self::{
-    controllers::{Controllers, Kills},
+    controllers::{CLASS, Controllers, Kills},
     crash::Crash,
     proxy::Fault,
 };
@@ -31,8 +31,8 @@ where
 {
     run(name, |ns| async move {
         let crash = |kills| Fault::Crash(Arc::new(Crash::after_kills(kills)));
-        let controllers = Controllers::start(&ns.client, crash).await?;
-        let kills = run_beside(controllers, Box::pin(scenario(ns))).await?;
+        let controllers = Controllers::start(&ns, crash).await?;
+        let kills = run_beside(controllers, Box::pin(scenario(ns.with_class(CLASS)))).await?;
         eprintln!("killed: {kills:?}");
         for victim in victims {
             ensure!(kills.get(victim) > Some(&0), "{victim} was never killed");
@@ -51,8 +51,8 @@ where
     run(name, |ns| async move {
         let lag = Lag::new(&ns.name)?;
         let fault = Fault::Lag(lag.clone());
-        let controllers = Controllers::start(&ns.client, move |_| fault.clone()).await?;
-        run_beside(controllers, Box::pin(scenario(ns, lag.clone())))
+        let controllers = Controllers::start(&ns, move |_| fault.clone()).await?;
+        run_beside(controllers, Box::pin(scenario(ns.with_class(CLASS), lag.clone())))
             .await
             .with_context(|| format!("since the last check: {:?}", lag.take_writes()))?;
         lag.check_faults()
@@ -60,7 +60,7 @@ where
     .await
 }
 
-/// Gives the cluster back to the installed controllers, however the scenario ends.
+/// After a failure no installation takes the Etcds over, so that they stay as they were.
 async fn run_beside(
     mut controllers: Controllers,
     scenario: impl Future<Output = anyhow::Result<()>>,
@@ -70,7 +70,7 @@ async fn run_beside(
         error = controllers.ended() => Err(error),
     };
     let kills = controllers.kills();
-    let result = result.with_context(|| format!("logs: {}", controllers.keep_logs().display()));
+    result.with_context(|| format!("logs: {}", controllers.keep_logs().display()))?;
     controllers.stop().await?;
-    result.map(|()| kills)
+    Ok(kills)
 }

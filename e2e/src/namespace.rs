@@ -4,7 +4,7 @@ use std::{fmt::Debug, future::Future, time::Duration};
 
 use anyhow::{Context as _, anyhow};
 use api::{
-    labels::annotation,
+    labels::{CLASS, annotation},
     v1alpha1::{Etcd, EtcdMember, LastOperationState, MemberRole, find_condition},
 };
 use k8s_openapi::api::core::v1::{Event, Namespace, Pod};
@@ -35,6 +35,8 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct TestNamespace {
     pub client: Client,
     pub name: String,
+    /// [`Self::apply`] gives Etcds and copies this class, so that the default installation leaves them to another one.
+    pub class: Option<&'static str>,
 }
 
 impl Debug for TestNamespace {
@@ -67,6 +69,12 @@ where
     Ok(())
 }
 
+/// A task that names an Etcd has the class of that Etcd instead.
+fn has_own_class(manifest: &Value) -> bool {
+    manifest["kind"] == "Etcd"
+        || (manifest["kind"] == "EtcdOpsTask" && manifest["spec"]["etcdName"].is_null())
+}
+
 impl TestNamespace {
     /// Creates a namespace.
     pub async fn create(client: &Client, name: impl Into<String>) -> anyhow::Result<Self> {
@@ -75,7 +83,33 @@ impl TestNamespace {
         Api::<Namespace>::all(client.clone())
             .create(&PostParams::default(), &namespace)
             .await?;
-        Ok(Self { client, name })
+        Ok(Self {
+            client,
+            name,
+            class: None,
+        })
+    }
+
+    #[must_use]
+    pub fn with_class(self, class: &'static str) -> Self {
+        Self {
+            class: Some(class),
+            ..self
+        }
+    }
+
+    /// Hands all objects of a kind to the installation of a class. That of the default installation is empty.
+    pub async fn move_to_class<K>(&self, class: &str) -> anyhow::Result<()>
+    where
+        K: Resource<Scope = Scoped, DynamicType = ()> + DeserializeOwned + Clone + Debug,
+    {
+        let api = self.api::<K>();
+        let label = Patch::Merge(json!({"metadata": {"labels": {CLASS: class}}}));
+        for object in api.list(&ListParams::default()).await? {
+            api.patch(&object.name_any(), &PatchParams::default(), &label)
+                .await?;
+        }
+        Ok(())
     }
 
     /// API for a kind of objects in the namespace.
@@ -100,6 +134,12 @@ impl TestNamespace {
         let name = manifest["metadata"]["name"]
             .as_str()
             .context("the manifest has no name")?;
+        let mut manifest = manifest.clone();
+        if let Some(class) = self.class
+            && has_own_class(&manifest)
+        {
+            manifest["metadata"]["labels"][CLASS] = json!(class);
+        }
         let params = PatchParams::apply("e2e").force();
         Ok(self
             .api::<K>()

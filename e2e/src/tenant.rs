@@ -52,7 +52,7 @@ impl Tenant {
         config.auth_info.impersonate = Some(USER.to_owned());
         let ns = TestNamespace {
             client: Client::try_from(config)?,
-            name: admin.name.clone(),
+            ..admin.clone()
         };
         let tenant = Self { ns, admin };
         tenant.grant(USER, &["etcds", "etcdopstasks", "secrets"]).await?;

@@ -12,32 +12,29 @@ use std::{
     },
 };
 
-use anyhow::{Context as _, bail, ensure};
-use k8s_openapi::api::core::v1::{ConfigMap, Pod};
-use kube::{Api, Client, ResourceExt as _, api::ListParams};
+use anyhow::{Context as _, bail};
+use api::v1alpha1::{Etcd, EtcdOpsTask};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::Api;
 use tempfile::TempDir;
-use testkit::{
-    eventually::eventually,
-    machine::{built_binary, free_port},
-};
+use testkit::machine::{built_binary, free_port};
 use tokio::{
     process::{Child, Command},
     task::JoinSet,
 };
 
 use super::proxy::{ApiProxy, Fault};
-use crate::{
-    audit::NAMESPACE,
-    controllers::{CONTROLLERS, scale_installed},
-    store::state_dir,
-};
+use crate::{TestNamespace, audit::NAMESPACE, controllers::CONTROLLERS, store::state_dir};
 
-/// How often each controller was killed.
+/// The class of the Etcds that these controllers manage.
+pub(super) const CLASS: &str = "interrupted";
+
+/// How often each controller was killed. Kills at Secrets don't count: an installation writes its own even without an Etcd.
 pub(super) type Kills = BTreeMap<&'static str, usize>;
 
-/// The controllers, instead of those that are installed.
+/// A second installation within the namespace of a scenario, with the configuration of the first.
 pub(super) struct Controllers {
-    client: Client,
+    ns: TestNamespace,
     folder: TempDir,
     kills: BTreeMap<&'static str, Arc<AtomicUsize>>,
     tasks: JoinSet<anyhow::Result<()>>,
@@ -46,11 +43,11 @@ pub(super) struct Controllers {
 impl Controllers {
     /// `next_fault` chooses the fault of a process by how often its controller was killed before.
     pub(super) async fn start(
-        client: &Client,
+        ns: &TestNamespace,
         next_fault: impl Fn(usize) -> Fault + Clone + Send + 'static,
     ) -> anyhow::Result<Self> {
         let mut controllers = Self {
-            client: client.clone(),
+            ns: ns.clone(),
             folder: tempfile::Builder::new().prefix("druid-controllers-").tempdir()?,
             kills: BTreeMap::new(),
             tasks: JoinSet::new(),
@@ -58,8 +55,7 @@ impl Controllers {
         let resolver = fs::read_to_string(state_dir().join("node1/resolv.conf"))?;
         let resolver = format!("{resolver}search cluster.local\noptions ndots:5\n");
         fs::write(controllers.folder.path().join("resolv.conf"), resolver)?;
-        stop_installed(client).await?;
-        let config_maps = Api::<ConfigMap>::namespaced(client.clone(), NAMESPACE);
+        let config_maps = Api::<ConfigMap>::namespaced(ns.client.clone(), NAMESPACE);
         for name in CONTROLLERS {
             let config = config_maps.get(name).await?.data.unwrap_or_default();
             let config = config.get("config.yaml").context("no configuration")?;
@@ -68,12 +64,15 @@ impl Controllers {
             fs::write(folder.join("config.yaml"), config)?;
             let kills = Arc::new(AtomicUsize::new(0));
             controllers.kills.insert(name, Arc::clone(&kills));
-            let (client, next_fault) = (client.clone(), next_fault.clone());
+            let (ns, next_fault) = (ns.clone(), next_fault.clone());
             controllers.tasks.spawn(async move {
+                let mut restarts = 0;
                 loop {
-                    let fault = next_fault(kills.load(Ordering::Relaxed));
-                    live(name, &folder, &client, fault).await?;
-                    kills.fetch_add(1, Ordering::Relaxed);
+                    let write = live(name, &folder, &ns, next_fault(restarts)).await?;
+                    restarts += 1;
+                    if !write.contains("/secrets") {
+                        kills.fetch_add(1, Ordering::Relaxed);
+                    }
                 }
             });
         }
@@ -101,48 +100,33 @@ impl Controllers {
         self.folder.path().to_owned()
     }
 
-    /// Lets those that are installed take over.
+    /// Lets the installed controllers take over, or finalizers would block the deletion of the namespace.
     pub(super) async fn stop(mut self) -> anyhow::Result<()> {
         self.tasks.shutdown().await;
-        scale_installed(&self.client, &CONTROLLERS, 1).await
+        self.ns.move_to_class::<Etcd>("").await?;
+        self.ns.move_to_class::<EtcdOpsTask>("").await
     }
 }
 
-/// A Deployment doesn't count the pods that terminate, but these still reconcile, and not through the proxy.
-async fn stop_installed(client: &Client) -> anyhow::Result<()> {
-    scale_installed(client, &CONTROLLERS, 0).await?;
-    let pods = Api::<Pod>::namespaced(client.clone(), NAMESPACE);
-    eventually(async || {
-        for pod in pods.list(&ListParams::default()).await? {
-            ensure!(
-                pod.metadata.deletion_timestamp.is_none(),
-                "{} still terminates",
-                pod.name_any()
-            );
-        }
-        Ok(())
-    })
-    .await
-}
-
-/// Runs a controller until it is killed.
-async fn live(name: &str, folder: &Path, client: &Client, fault: Fault) -> anyhow::Result<()> {
+/// Runs a controller until it is killed, and returns the fatal write.
+async fn live(name: &str, folder: &Path, ns: &TestNamespace, fault: Fault) -> anyhow::Result<String> {
     let mut log = File::options()
         .create(true)
         .append(true)
         .open(folder.join("log"))?;
-    let proxy = ApiProxy::start(client, name, fault.clone()).await?;
-    let mut process = start(name, folder, log.try_clone()?, proxy.kubeconfig())?;
+    let proxy = ApiProxy::start(&ns.client, name, fault.clone()).await?;
+    let mut process = start(name, &ns.name, folder, log.try_clone()?, proxy.kubeconfig())?;
     tokio::select! {
         write = fault.fatal_write() => {
             process.kill().await?;
-            Ok(writeln!(log, "killed at {write}")?)
+            writeln!(log, "killed at {write}")?;
+            Ok(write.to_owned())
         }
         status = process.wait() => bail!("{name} has ended: {}", status?),
     }
 }
 
-fn start(name: &str, folder: &Path, log: File, kubeconfig: &Path) -> anyhow::Result<Child> {
+fn start(name: &str, namespace: &str, folder: &Path, log: File, kubeconfig: &Path) -> anyhow::Result<Child> {
     let program = built_binary(name)?;
     // It finds the stewards as a pod does.
     Command::new("unshare")
@@ -158,11 +142,13 @@ fn start(name: &str, folder: &Path, log: File, kubeconfig: &Path) -> anyhow::Res
         .arg(folder.join("config.yaml"))
         .args(["--set", "server.bindAddress=127.0.0.1", "--set"])
         .arg(format!("server.port={}", free_port()?))
+        .args(["--set", &format!("scope.class={CLASS}")])
+        .args(["--set", &format!("scope.namespaces=[{namespace}]")])
         // Its Lease would have to run out first.
         .args(["--set", "leaderElection.enabled=false"])
         .env("KUBECONFIG", kubeconfig)
         .env("POD_NAME", format!("{name}-0"))
-        .env("POD_NAMESPACE", NAMESPACE)
+        .env("POD_NAMESPACE", namespace)
         .stdin(Stdio::null())
         .stderr(log.try_clone()?)
         .stdout(log)

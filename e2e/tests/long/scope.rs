@@ -1,12 +1,10 @@
 //! A running cluster moves to a second installation, which has only Roles and protects its children, and back.
 
 use anyhow::{Result, ensure};
-use api::{labels::CLASS, v1alpha1::Etcd};
+use api::v1alpha1::Etcd;
 use e2e::{
     TestNamespace, installation::with_second_installation, namespace::run, store::Store, tasks::snapshot,
 };
-use kube::api::{Patch, PatchParams};
-use serde_json::json;
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
@@ -25,10 +23,7 @@ async fn move_and_return(ns: &TestNamespace) -> Result<()> {
     let pods = ns.pod_uids("t1").await?;
     let writer = ns.start_writer("t1").await?;
     for (class, task) in [("canary", "there"), ("", "back")] {
-        let label = Patch::Merge(json!({"metadata": {"labels": {CLASS: class}}}));
-        ns.api::<Etcd>()
-            .patch("t1", &PatchParams::default(), &label)
-            .await?;
+        ns.move_to_class::<Etcd>(class).await?;
         // It only succeeds once the stewards and the installation trust each other.
         ns.run_task(task, &snapshot("full")).await?;
         ns.wait_until_ready("t1").await?;

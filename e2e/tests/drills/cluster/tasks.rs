@@ -10,7 +10,6 @@ use api::v1alpha1::Etcd;
 use e2e::{
     TestNamespace,
     interruptions::run_interrupted,
-    namespace::run,
     quorum_loss::{QuorumLoss, recovery},
     store::Store,
     tasks::snapshot,
@@ -59,11 +58,10 @@ async fn other_types(ns: TestNamespace, store: Store) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a quiet machine and Druid in the dev cluster"]
 async fn tasks() -> anyhow::Result<()> {
-    run_interrupted("tasks", &["opstask-controller"], |ns| async move {
-        Box::pin(other_types(ns, Store::S3)).await?;
-        run("tasks", |ns| other_types(ns, Store::Local)).await
-    })
-    .await
+    for store in [Store::S3, Store::Local] {
+        run_interrupted("tasks", &["opstask-controller"], |ns| other_types(ns, store)).await?;
+    }
+    Ok(())
 }
 
 /// Kills a steward, an etcd or a pod soon after each phase has begun.
@@ -138,10 +136,9 @@ async fn recoveries() -> anyhow::Result<()> {
     let first = setting("SHAKE_SEED", 1_u64)?;
     let runs = setting("SHAKE_RUNS", 10_u64)?;
     ensure!(runs > 0, "SHAKE_RUNS is 0");
-    let seeds = stream::iter(first..first + runs);
-    run_interrupted("recoveries", &["opstask-controller"], |_| {
-        let runs = seeds.map(|seed| Box::pin(run("recoveries", move |ns| recover_twice(ns, seed))));
-        runs.buffer_unordered(3).try_collect()
-    })
-    .await
+    let runs = stream::iter(first..first + runs).map(|seed| {
+        let scenario = move |ns| recover_twice(ns, seed);
+        Box::pin(run_interrupted("recoveries", &["opstask-controller"], scenario))
+    });
+    runs.buffer_unordered(3).try_collect().await
 }

@@ -1,4 +1,4 @@
-//! What users do to an Etcd, one after the other.
+//! The controllers die at each of their writes, while a user changes an Etcd step by step.
 
 use anyhow::ensure;
 use api::v1alpha1::{Etcd, EtcdOpsTask, TaskState};
@@ -44,7 +44,7 @@ async fn take_snapshot(ns: &TestNamespace) -> anyhow::Result<()> {
 
 /// From one member to three, with a new template, with TLS, asleep, awake with one member, and deleted.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Druid in the dev cluster, and no other test there"]
+#[ignore = "needs Druid in the dev cluster"]
 async fn controllers_die_at_each_write_of_each_flow() -> anyhow::Result<()> {
     run_interrupted(
         "flows",
@@ -67,7 +67,7 @@ async fn controllers_die_at_each_write_of_each_flow() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Druid in the dev cluster, and no other test there"]
+#[ignore = "needs Druid in the dev cluster"]
 async fn controllers_die_at_each_write_of_a_takeover_and_a_hand_back() -> anyhow::Result<()> {
     run_interrupted("takeover", &["etcd-controller"], |ns| {
         there_and_back(ns, 3, false)

@@ -1,5 +1,5 @@
-//! The CA of the installation is replaced while controllers call stewards. All Etcds have to follow, so nothing else runs at
-//! the same time.
+//! The CA of an installation is replaced while controllers call stewards. All its Etcds have to follow, so the scenario has
+//! its own installation.
 
 use std::{
     sync::{
@@ -19,6 +19,7 @@ use api::{
 use e2e::{
     TestNamespace,
     authority::request,
+    installation::with_second_installation,
     namespace::{etcd, reach_condition, run},
 };
 use k8s_openapi::api::core::v1::Secret;
@@ -27,7 +28,7 @@ use serde_json::json;
 use steward_client::{MembersApi as _, StewardClient, StewardError, Target};
 use tokio::time::{sleep, timeout};
 
-const DRUID: &str = "druid-system";
+const CLASS: &str = "rotating";
 /// The kubelets update the files of all pods within a minute or two.
 const STEP_TIMEOUT: Duration = Duration::from_mins(3);
 
@@ -65,7 +66,7 @@ async fn call(ns: TestNamespace, stop: Arc<AtomicBool>) -> anyhow::Result<usize>
     let secret = names::controller_client_secret("etcd-controller");
     let mut calls = 0;
     while !stop.load(Ordering::Relaxed) {
-        let client = StewardClient::new(ns.client.clone(), DRUID, &secret);
+        let client = StewardClient::new(ns.client.clone(), &ns.name, &secret);
         while let Err(StewardError::NoIdentity(_)) = client.list_members(&target).await {
             sleep(Duration::from_millis(20)).await;
         }
@@ -80,37 +81,42 @@ async fn call(ns: TestNamespace, stop: Arc<AtomicBool>) -> anyhow::Result<usize>
 }
 
 #[tokio::test]
-#[ignore = "needs Druid in the dev cluster, and no other test there"]
+#[ignore = "needs Druid in the dev cluster"]
 async fn the_ca_of_the_installation_is_replaced_under_calls() -> anyhow::Result<()> {
     run("authority", |ns| async move {
-        ns.apply::<Etcd>(&etcd("t1", 1, &json!({}))).await?;
-        ns.wait_until_ready("t1").await?;
-        let secrets = Api::<Secret>::namespaced(ns.client.clone(), DRUID);
-        request(&secrets, annotation::OPERATION_DROP_OLD_CA).await?;
-        wait_for(&secrets, (1, true)).await?;
-        let stop = Arc::new(AtomicBool::new(false));
-        let calls = tokio::spawn(call(ns.clone(), Arc::clone(&stop)));
-
-        request(&secrets, annotation::OPERATION_ROTATE_CA).await?;
-        wait_for(&secrets, (2, false)).await?;
-        wait_for(&secrets, (2, true)).await?;
-        request(&secrets, annotation::OPERATION_DROP_OLD_CA).await?;
-        wait_for(&secrets, (1, true)).await?;
-        let secret = secrets.get(names::DRUID_CA_SECRET).await?;
-        let trusted = secret.data.as_ref().and_then(|data| data.get("ca.crt"));
-        let hash = certificates_hash([&trusted.context("no ca.crt")?.0]);
-        ns.wait_until("t1-0", "load the CA", move |member: &EtcdMember| {
-            let status = member.status.as_ref();
-            status.is_some_and(|status| status.observed_steward_tls_hash.as_ref() == Some(&hash))
-        })
-        .await?;
-        // Calls over connections that begin after it.
-        sleep(Duration::from_secs(5)).await;
-        stop.store(true, Ordering::Relaxed);
-        let calls = calls.await??;
-        eprintln!("{calls} calls, and none failed");
-        ensure!(calls > 100, "only {calls} calls");
-        Ok(())
+        let ns = ns.with_class(CLASS);
+        let values = format!("scope.class={CLASS},scope.namespaces={{{}}}", ns.name);
+        with_second_installation(&ns, &values, Box::pin(replace_under_calls(&ns))).await?;
+        ns.move_to_class::<Etcd>("").await
     })
     .await
+}
+
+async fn replace_under_calls(ns: &TestNamespace) -> anyhow::Result<()> {
+    ns.apply::<Etcd>(&etcd("t1", 1, &json!({}))).await?;
+    ns.wait_until_ready("t1").await?;
+    let secrets = ns.api::<Secret>();
+    let stop = Arc::new(AtomicBool::new(false));
+    let calls = tokio::spawn(call(ns.clone(), Arc::clone(&stop)));
+
+    request(&secrets, annotation::OPERATION_ROTATE_CA).await?;
+    wait_for(&secrets, (2, false)).await?;
+    wait_for(&secrets, (2, true)).await?;
+    request(&secrets, annotation::OPERATION_DROP_OLD_CA).await?;
+    wait_for(&secrets, (1, true)).await?;
+    let secret = secrets.get(names::DRUID_CA_SECRET).await?;
+    let trusted = secret.data.as_ref().and_then(|data| data.get("ca.crt"));
+    let hash = certificates_hash([&trusted.context("no ca.crt")?.0]);
+    ns.wait_until("t1-0", "load the CA", move |member: &EtcdMember| {
+        let status = member.status.as_ref();
+        status.is_some_and(|status| status.observed_steward_tls_hash.as_ref() == Some(&hash))
+    })
+    .await?;
+    // Calls over connections that begin after it.
+    sleep(Duration::from_secs(5)).await;
+    stop.store(true, Ordering::Relaxed);
+    let calls = calls.await??;
+    eprintln!("{calls} calls, and none failed");
+    ensure!(calls > 100, "only {calls} calls");
+    Ok(())
 }

@@ -126,7 +126,7 @@ async fn hide_successor(ns: &TestNamespace, lag: &Lag, old: &Etcd) -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Druid in the dev cluster, and no other test there"]
+#[ignore = "needs Druid in the dev cluster"]
 async fn controllers_scale_roll_out_and_run_a_task() -> Result<()> {
     run_lagging("lag-edits", |ns, lag| async move {
         let mut cluster = Box::pin(Cluster::start(ns, lag, 3)).await?;
@@ -156,7 +156,7 @@ async fn controllers_scale_roll_out_and_run_a_task() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Druid in the dev cluster, and no other test there"]
+#[ignore = "needs Druid in the dev cluster"]
 async fn controllers_hibernate_and_create_an_etcd_again() -> Result<()> {
     run_lagging("lag-lifecycle", |ns, lag| async move {
         let mut cluster = Box::pin(Cluster::start(ns.clone(), lag.clone(), 3)).await?;
@@ -180,7 +180,7 @@ async fn controllers_hibernate_and_create_an_etcd_again() -> Result<()> {
 
 /// The cached StatefulSet still has one replica. A scale-in that begins from there takes the pods of two voters at once.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Druid in the dev cluster, and no other test there"]
+#[ignore = "needs Druid in the dev cluster"]
 async fn controllers_take_back_a_scale_out_that_their_cache_lacks() -> Result<()> {
     /// More than the minute for which a controller remembers its writes. A client gives up a silent watch after five.
     const LONG_STALL: Duration = Duration::from_secs(70);
