@@ -445,8 +445,8 @@ sections:
     meaning: "The content is damaged. For an upload: the store has something else than was sent. The upload doesn't count, the object is removed or named in the message, and the steward uploads it again under another name."
     next: For an upload, check the store, and remove the object in the message. Otherwise, take a full snapshot, and run `druidctl backups verify NAME --all`.
   - reasons: [SourceFailed]
-    meaning: The upload was canceled, because the leadership was lost in the meantime.
-    next: The new backup owner continues.
+    meaning: The data of an upload couldn't be read, or had another size than announced.
+    next: Check the scratch space, or the source of a copy.
   - reasons: [NoFinalSnapshot]
     meaning: No final snapshot appeared in time, or the cluster has stored snapshots since (`copy`).
     next: Hibernate the Etcd or take a final snapshot, and copy again.

@@ -32,7 +32,7 @@ use snapstore::{
     name::next_time,
 };
 use tokio::{
-    sync::watch,
+    sync::{oneshot, watch},
     time::{Instant, sleep, timeout},
 };
 use tracing::{debug, instrument, warn};
@@ -312,9 +312,10 @@ where
     let sent = object.content.digest().await;
     let sent = sent.map_err(|source| context.store_error(source))?;
     loop {
+        let (on_cancel, mut canceled) = oneshot::channel();
         let put = match body().await {
             Ok(body) => {
-                let body = fenced_body(body, fence, &object.metadata).with_token(&token);
+                let body = fenced_body(body, fence, &object.metadata, on_cancel).with_token(&token);
                 Box::pin(put(context, fence, &name, body, &sent, object.read_back)).await
             }
             Err(BackupError::Store { source, .. }) => Err(source),
@@ -324,10 +325,13 @@ where
             Ok(stored) => return Ok(stored),
             Err(error) => error,
         };
+        let (fenced, was_canceled) = match canceled.try_recv() {
+            Ok(refusal) => (Err(refusal), true),
+            Err(_) => (fence.check().await, false),
+        };
         // Only a definite refusal of the fence ends the retries. If etcd merely doesn't answer, this member may still
         // lead.
-        if let Err(ended @ (BackupError::NotLeader | BackupError::StillWritten { .. })) = fence.check().await
-        {
+        if let Err(ended @ (BackupError::NotLeader | BackupError::StillWritten { .. })) = fenced {
             return Err(ended);
         }
         if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::AlreadyExists) {
@@ -337,7 +341,11 @@ where
             context.verified.request_recheck();
         }
         let is_permanent = matches!(error.kind(), ErrorKind::Unsupported);
-        let error = context.store_error(error);
+        let error = match fenced {
+            // The store's error only repeats that of the fence, and would blame the store for it.
+            Err(of_etcd) if was_canceled => of_etcd,
+            _ => context.store_error(error),
+        };
         if is_permanent {
             return Err(error);
         }
@@ -366,12 +374,21 @@ async fn put(
 }
 
 /// Attaches `metadata` for the manifest to `body`, and a guard that cancels the upload unless the fence holds after the
-/// last byte.
-fn fenced_body(body: Body, fence: &Fence, metadata: &SnapshotMetadata) -> Body {
+/// last byte. `on_cancel` then gets the fence's error.
+fn fenced_body(
+    body: Body,
+    fence: &Fence,
+    metadata: &SnapshotMetadata,
+    on_cancel: oneshot::Sender<BackupError>,
+) -> Body {
     let (fence, metadata) = (fence.clone(), metadata.clone());
     body.with_metadata(move || metadata).with_guard(async move {
-        let checked = fence.check().await;
-        checked.map_or_else(|error| Err(std::io::Error::other(error.to_string())), |_| Ok(()))
+        let Err(error) = fence.check().await else {
+            return Ok(());
+        };
+        let canceled = std::io::Error::other(error.to_string());
+        let _ = on_cancel.send(error);
+        Err(canceled)
     })
 }
 

@@ -173,6 +173,34 @@ async fn a_large_database_takes_little_memory() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The fence asks etcd before an upload becomes visible.
+#[tokio::test]
+async fn the_store_isnt_blamed_for_a_lock_out_during_an_upload() -> anyhow::Result<()> {
+    let mut setup = Setup::single();
+    // At the end of a period, the backup owner would notice the lock-out by itself.
+    setup.backup["deltaSnapshotPeriod"] = json!("1h");
+    let rig = Rig::start(setup).await?;
+    let member = &rig.members[0];
+    rig.wait_until_reported(1).await?;
+    let mut client = rig.client().await?;
+    client.user_add("root", "unknown to the steward", None).await?;
+    client.user_grant_role("root", "root").await?;
+    rig.block_store()?;
+    rig.put("/pending/", 1).await?;
+    let has_failed = async || member.backup_status().await?.error.context("no failure");
+    tokio::select! {
+        answer = member.call("POST", "/snapshot/delta") => drop(answer?),
+        failure = rig.wait_until("the upload fails", has_failed) => drop(failure?),
+    }
+
+    client.auth_enable().await?;
+    rig.unblock_store()?;
+    rig.wait_for_condition("LoginAccepted", "LockedOut").await?;
+    let log = member.steward_log();
+    ensure!(!log.contains("SourceFailed"), "{log}");
+    Ok(())
+}
+
 /// Pending delta snapshots are stored unchanged after an outage of the store. Failure and recovery
 /// are logged once. Meanwhile requests for snapshots fail with the reason.
 #[tokio::test]
