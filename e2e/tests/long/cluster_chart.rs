@@ -42,6 +42,8 @@ async fn put_as_user(ns: &TestNamespace, pod: &str, key: &str) -> Result<String>
 fn values(store: &Value) -> Value {
     json!({
         "name": "t1", "quota": "256Mi", "storageCapacity": "1Gi",
+        // All of Druid's connections log in when authentication begins. On a busy node, the default request is too small for that.
+        "resources": {"requests": {"cpu": "500m"}},
         "backup": {
             "provider": store["provider"], "container": store["container"], "prefix": store["prefix"],
             "endpointOverride": store["endpointOverride"], "secretName": store["secretRef"]["name"],
