@@ -52,7 +52,8 @@ test: check build
     actionlint
     DRUID_BBOLT_CHECK=1 {{ nextest }} --lib -E 'package(etcd-storage) & test(/^(bolt|full|schema|validate)::/)'
     {{ nextest }} --test changes
-    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker -- --skip process::drains::
+    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker -- \
+      --skip process::drains:: --skip large_database
     just up
     {{ cluster }}/stores.sh up gcs azurite
     {{ swift }} up
@@ -67,6 +68,7 @@ test: check build
 test-long: down
     DRUID_KUBERNETES=oldest just install one cluster
     just down power
+    e2e/crowded.sh {{ nextest }} --test steward large_database -- --skip process::drains::
     {{ cluster }}/stores.sh up ceph
     {{ scenarios }} --test stores ceph::
     {{ cluster }}/stores.sh down ceph
