@@ -88,7 +88,13 @@ impl EtcdError {
 
     /// Whether etcd has refused the login, or the user lacks a right.
     pub fn is_login_refused(&self) -> bool {
-        let refusals = ["etcdserver: permission denied", "etcdserver: user name not found"];
+        let refusals = [
+            "etcdserver: permission denied",
+            "etcdserver: user name not found",
+            // The maintenance service of etcd 3.5 passes on the errors of its auth store unchanged.
+            "auth: permission denied",
+            "auth: user not found",
+        ];
         self.is_unauthenticated() || refusals.contains(&self.message())
     }
 

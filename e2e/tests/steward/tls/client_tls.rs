@@ -1,10 +1,12 @@
 //! TLS for clients that is switched in the same edit as the number of members. New members join those that still serve
-//! the old way, because these restart only when all members vote. And clients with TLS that leave a member.
+//! the old way, because these restart only when all members vote. And clients with TLS that leave a member,
+//! or that etcd refuses.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
 use api::{names, steward::tls, v1alpha1::MemberRole};
+use etcd_backup::etcd::{CALL_TIMEOUT, Tls, call, connect, options};
 use etcd_controller::pki::{Authority, CertificateSpec, Usage};
 use k8s_openapi::ByteString;
 use serde_json::json;
@@ -91,6 +93,43 @@ async fn members_join_while_tls_for_clients_is_switched_on() -> anyhow::Result<(
 #[tokio::test]
 async fn members_join_while_tls_for_clients_is_switched_off() -> anyhow::Result<()> {
     switch_and_scale_out(false).await
+}
+
+/// A connection from before authentication has no token, so etcd takes its certificate's common name for the user. The
+/// steward logs in again only if it recognizes the refusal, whose text depends on etcd's version.
+#[tokio::test]
+async fn a_snapshot_on_a_connection_from_before_authentication_is_a_refused_login() -> anyhow::Result<()> {
+    let (certificates, folder) = (certificates()?, tempfile::tempdir()?);
+    for (file, content) in &certificates {
+        std::fs::write(folder.path().join(file), &content.0)?;
+    }
+    let [ca, certificate, key] =
+        [tls::CLIENT_CA, tls::CLIENT_CERT, tls::CLIENT_KEY].map(|file| folder.path().join(file));
+    let tls = Tls::read(&ca, Some((&certificate, &key))).await?;
+    for (etcd, user) in [
+        ("3.5", "etcd"),
+        ("3.5", "other"),
+        ("3.6", "etcd"),
+        ("3.6", "other"),
+    ] {
+        let mut rig = Rig::new(Setup::without_backups(1, etcd))?;
+        start_with(&mut rig, &certificates, true)?;
+        wait_until_served(&rig, true).await?;
+        let mut client = connect(&[rig.members[0].client_url()], options(), Some(&tls)).await?;
+        client.user_add(user, "password", None).await?;
+        client.user_add("root", "password", None).await?;
+        client.user_grant_role("root", "root").await?;
+        client.auth_enable().await?;
+
+        let snapshot = async { client.snapshot().await?.message().await };
+        let answer = call("take a snapshot", CALL_TIMEOUT, snapshot).await;
+        let refusal = answer.err().context("etcd has sent a snapshot")?;
+        ensure!(
+            refusal.is_login_refused(),
+            "{etcd} with the user {user}: {refusal}"
+        );
+    }
+    Ok(())
 }
 
 /// With TLS, only the gateway makes etcd wait for the requests that are under way.
