@@ -58,6 +58,15 @@ impl StoredSnapshot {
     pub fn taken_at(&self) -> Timestamp {
         self.stored_at().min(self.name.created_on)
     }
+
+    /// Whether the snapshot has no manifest, but is so new that one may still arrive.
+    pub fn awaits_manifest(&self, now: Timestamp) -> bool {
+        // The time in the name is when the snapshot was begun. One in the future comes from a wrong clock, and would
+        // prolong the wait.
+        let named = Some(self.name.created_on).filter(|named| *named <= now);
+        let stored_at = self.object.last_modified.max(named);
+        self.manifest.is_none() && stored_at.is_some_and(|at| now.duration_since(at) < MANIFEST_TIMEOUT)
+    }
 }
 
 /// How long after a snapshot its manifest may still arrive.
@@ -126,15 +135,10 @@ impl Listing {
 
     /// Moves new snapshots without a manifest to [`awaiting_manifest`](Self::awaiting_manifest).
     pub(crate) fn separate_awaiting_manifest(&mut self, now: Timestamp) {
-        let is_waiting = |stored: &mut StoredSnapshot| {
-            // The time in the name is when the snapshot was begun. One in the future comes from a wrong clock, and
-            // would prolong the wait.
-            let named = Some(stored.name.created_on).filter(|named| *named <= now);
-            let stored_at = stored.object.last_modified.max(named);
-            stored.manifest.is_none() && stored_at.is_some_and(|at| now.duration_since(at) < MANIFEST_TIMEOUT)
-        };
-        self.awaiting_manifest
-            .extend(self.snapshots.extract_if(.., is_waiting));
+        self.awaiting_manifest.extend(
+            self.snapshots
+                .extract_if(.., |stored| stored.awaits_manifest(now)),
+        );
     }
 
     /// Classifies the objects of a store by their paths.

@@ -23,7 +23,7 @@ mod throttle;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use api::v1alpha1::ChainIdentity;
-use etcd_backup::full;
+use etcd_backup::full::{self, FullError, SpooledSnapshot};
 use etcd_storage::full::FullSummary;
 use jiff::{SignedDuration, Timestamp};
 use service::Backoff;
@@ -35,16 +35,22 @@ use tokio::{
     sync::{oneshot, watch},
     time::{Instant, sleep, timeout},
 };
-use tracing::{debug, instrument, warn};
+use tracing::{debug, info, instrument, warn};
 
 use super::{
     chain::full_presence, context::BackupContext, delta::Delta, fence::Fence, final_request, scratch,
 };
-use crate::backup_handle::{BackupError, Finality, SnapshotMarks};
+use crate::{
+    backup_handle::{BackupError, Finality, SnapshotMarks},
+    etcd::session::Session,
+};
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_mins(1);
 const MAX_READ_BACK_BYTES: u64 = 64 << 20;
+/// How often an upload may find its name taken before that is a failure. When all pods end together, a steward may lose
+/// the race for a name to each of the others, and etcd recommends at most seven members.
+const MAX_LOST_RACES: u32 = 6;
 
 /// Whether an object is read back before it counts as stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,20 +103,7 @@ pub(super) async fn take_full(
     // The state of authentication is read before the snapshot, so that the manifest never claims a change that the
     // snapshot lacks.
     let auth_state = context.auth_state();
-    let fetched = async {
-        let _reading = ReadingDatabase::new(&context);
-        let client = context.connector.local().await?;
-        Ok::<_, BackupError>(
-            full::fetch(
-                client,
-                settings.compression,
-                &settings.temp,
-                scratch::limit(settings),
-            )
-            .await?,
-        )
-    };
-    let spooled = timeout(settings.timeout, fetched)
+    let spooled = timeout(settings.timeout, fetch(&context))
         .await
         .map_err(|_| BackupError::Timeout(settings.timeout))??;
     let revision = spooled.summary.revision;
@@ -160,6 +153,22 @@ pub(super) async fn take_full(
         size: spooled.summary.db_size,
         as_of,
     })
+}
+
+/// Fetches a full snapshot from etcd into the scratch space. It takes a [`Session`], because the first snapshot of a
+/// cluster races with the start of authentication, which outdates a connection that was just made.
+async fn fetch(context: &BackupContext) -> Result<SpooledSnapshot, BackupError> {
+    let _reading = ReadingDatabase::new(context);
+    let settings = &context.settings;
+    let limit = scratch::limit(settings);
+    let session = Session::local(&context.connector).await?;
+    let fetching = session.request(|client| async move {
+        match full::fetch(client, settings.compression, &settings.temp, limit).await {
+            Err(FullError::Etcd(error)) => Err(error),
+            fetched => Ok(fetched),
+        }
+    });
+    Ok(fetching.await.map_err(FullError::Etcd)??)
 }
 
 /// Stores the full snapshot in the file `path`. A final one is stored only while the cluster stays at its revision.
@@ -309,6 +318,7 @@ where
     let mut name = object.name;
     let token = format!("{:032x}", rand::random::<u128>());
     let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
+    let mut lost_races = 0;
     let sent = object.content.digest().await;
     let sent = sent.map_err(|source| context.store_error(source))?;
     loop {
@@ -339,6 +349,13 @@ where
             // checks whether that object has damaged the chain.
             name.created_on = next_name_time(&name);
             context.verified.request_recheck();
+        }
+        if error.kind() == ErrorKind::AlreadyExists && lost_races < MAX_LOST_RACES {
+            lost_races += 1;
+            info!(next = %name, "another object has the snapshot's name");
+            // Without a pause, the time in the new name could be in the future.
+            sleep(FIRST_RETRY).await;
+            continue;
         }
         let is_permanent = matches!(error.kind(), ErrorKind::Unsupported);
         let error = match fenced {

@@ -190,9 +190,14 @@ impl Member {
 
     /// Sends `SIGTERM` to the steward, and returns its exit code.
     pub fn stop_steward(&mut self) -> anyhow::Result<Option<i32>> {
-        let pid = self.steward_pid().context("a steward")?;
-        kill(Pid::from_raw(pid.try_into()?), Signal::SIGTERM)?;
+        self.terminate_steward()?;
         self.wait_for_steward_exit()
+    }
+
+    /// Sends `SIGTERM` to the steward, and doesn't wait for its exit.
+    pub fn terminate_steward(&self) -> anyhow::Result<()> {
+        let pid = self.steward_pid().context("a steward")?;
+        Ok(kill(Pid::from_raw(pid.try_into()?), Signal::SIGTERM)?)
     }
 
     /// Starts the member with another version of etcd, as in a new pod.

@@ -4,13 +4,16 @@ use std::{fs, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use etcd_client::{DeleteOptions, PutOptions};
+use jiff::Timestamp;
 use serde_json::json;
 use steward_proto::v1::{CheckStoreRequest, CreateSnapshotRequest, HoldAction, SnapshotType};
 use testkit::{
     chain::read_manifest,
     rig::{Rig, Setup, last_revision, restore_and_dump, revisions},
+    s3_stub::{S3Fault, S3Stub},
     writer::Writer,
 };
+use tokio::time::sleep;
 
 const FINAL: &str = "/snapshot/full?final=true";
 
@@ -185,6 +188,78 @@ async fn the_last_writes_are_stored_when_the_pod_ends() -> anyhow::Result<()> {
     ensure!(rig.hash().await? == before, "{:?}", rig.snapshots()?);
     let restored = rig.client().await?.lease_time_to_live(lease, None).await?;
     ensure!(restored.granted_ttl() == 3600);
+    Ok(())
+}
+
+/// Each steward finds that the backups lack the same revisions, and gives its delta the same name.
+#[tokio::test(flavor = "multi_thread")]
+async fn pods_that_end_together_store_the_last_writes_without_a_failure() -> anyhow::Result<()> {
+    let mut setup = Setup {
+        size: 3,
+        ..Setup::default()
+    };
+    setup.backup["deltaSnapshotPeriod"] = json!("1h");
+    let backup = setup.backup.clone();
+    let mut rig = Rig::new(setup)?;
+    let stub = S3Stub::start_for(&mut rig, backup).await?;
+    rig.start_all()?;
+    rig.wait_until_ready().await?;
+    rig.wait_until_stored(1).await?;
+    stub.set(S3Fault::StalledDeltaUpload);
+    let revision = rig.put("/last/", 3).await?;
+    for member in &rig.members {
+        rig.wait_until("the member answers a linearizable read", async || {
+            member.cluster_id().await
+        })
+        .await?;
+    }
+    for member in &mut rig.members {
+        member.stop_launcher()?;
+    }
+
+    // Names have whole seconds, so the race begins at the start of one.
+    let until_next_second = 1000 - Timestamp::now().subsec_millisecond();
+    sleep(Duration::from_millis(until_next_second.try_into()?)).await;
+    let earlier_uploads = stub.affected_uploads();
+    for member in &rig.members {
+        member.terminate_steward()?;
+    }
+    rig.wait_until("several stewards upload a delta", async || {
+        ensure!(stub.affected_uploads() >= earlier_uploads + 2);
+        Ok(())
+    })
+    .await?;
+    stub.set(S3Fault::None);
+    for member in &mut rig.members {
+        ensure!(member.wait_for_steward_exit()? == Some(0));
+        let log = member.steward_log();
+        ensure!(!log.contains("AlreadyExists"), "{log}");
+    }
+    ensure!(last_revision(&restore_and_dump(&rig.store())?) == Some(revision));
+    Ok(())
+}
+
+/// The store looks as if another steward were between its full snapshot and the manifest.
+#[tokio::test]
+async fn the_last_writes_wait_for_the_manifest_of_a_new_full_snapshot() -> anyhow::Result<()> {
+    let mut rig = start(1, "3.6").await?;
+    rig.take_full_snapshot().await?;
+    let full = rig.snapshots()?.pop().context("a snapshot")?;
+    let revision = rig.put("/last/", 3).await?;
+    rig.members[0].stop_launcher()?;
+    let manifest = rig.store().join(format!("v2/Manifest-{full}"));
+    let aside = rig.store().join("aside");
+    fs::rename(&manifest, &aside)?;
+
+    rig.members[0].terminate_steward()?;
+    rig.wait_until("the steward has listed the store", async || {
+        ensure!(rig.members[0].steward_log().contains("the last writes"));
+        Ok(())
+    })
+    .await?;
+    fs::rename(&aside, &manifest)?;
+    ensure!(rig.members[0].wait_for_steward_exit()? == Some(0));
+    ensure!(last_revision(&restore_and_dump(&rig.store())?) == Some(revision));
     Ok(())
 }
 

@@ -10,6 +10,8 @@
 //!   during an upload.
 //! - A delta is added only to a chain whose full snapshot names this cluster. If the chain's last event is known, the
 //!   database must have it too.
+//! - If all pods end together, each steward stores what the chain lacks, since none knows whose database is the newest.
+//!   A restore skips the revisions in which their deltas overlap.
 //!
 //! # Example
 //!
@@ -36,7 +38,7 @@ use snapstore::{
 };
 use tokio::{
     task::spawn_blocking,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tracing::{info, warn};
 
@@ -64,6 +66,7 @@ use crate::{
 
 /// The timeout for storing the last writes. A store that doesn't answer delays the next pod by this time.
 const LAST_WRITES_TIMEOUT: Duration = Duration::from_secs(8);
+const MANIFEST_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Takes snapshots without a running etcd, whether this member has led or not.
 #[derive(Debug, Clone)]
@@ -160,12 +163,27 @@ impl OfflineSnapshots {
         Ok(without_unrestorable(NewestChain::new(&own)))
     }
 
+    /// Like [`Self::newest_chain`], but waits while the full snapshot awaits its manifest. Another steward may be
+    /// storing it, and only the manifest shows whose it is.
+    async fn settled_chain(&self) -> Result<NewestChain, BackupError> {
+        loop {
+            let chain = self.newest_chain().await?;
+            match &chain.full {
+                Some(full) if full.awaits_manifest(Timestamp::now()) => {
+                    info!(name = %full.name, "the last writes wait for the manifest of a full snapshot");
+                    sleep(MANIFEST_POLL_INTERVAL).await;
+                }
+                _ => return Ok(chain),
+            }
+        }
+    }
+
     /// Stores a delta with the revisions that the chain lacks, and a full snapshot if it lacks a change of users or
     /// roles.
     async fn continue_chain(&self, database: Arc<StoredDatabase>) -> Result<(), BackupError> {
         const NO_CHAIN: &str = "the store has no full snapshot of this cluster";
         let context = &self.context;
-        let chain = self.newest_chain().await?;
+        let chain = self.settled_chain().await?;
         let full = chain.full.as_ref().ok_or(BackupError::Abandoned(NO_CHAIN))?;
         let base = context
             .store
