@@ -231,8 +231,12 @@ impl Session {
             .get([0_u8], Some(GetOptions::new().with_count_only()))
             .await
         {
-            // etcd fails the reads that are in flight when the leader changes, and expects its clients to repeat them.
-            if !error.to_string().contains("etcdserver: leader changed") {
+            // etcd fails the reads that are in flight when a user or the leader changes, and expects its clients to
+            // repeat them. A change of users also voids a JWT.
+            let message = error.to_string();
+            if message.contains("etcdserver: revision of auth store is old") {
+                self.client.refresh_token().await?;
+            } else if !message.contains("etcdserver: leader changed") {
                 return Err(error.into());
             }
         }
