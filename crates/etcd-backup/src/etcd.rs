@@ -1,5 +1,6 @@
 //! Connections to etcd, and calls with a deadline.
 
+mod auth_revision;
 mod channel;
 mod login;
 mod tls;
@@ -15,6 +16,7 @@ use tonic::transport::Endpoint;
 use user_input::saved_text;
 
 pub use self::{
+    auth_revision::{call_on_keys, get},
     login::{Login, LoginFault},
     tls::Tls,
 };
@@ -84,6 +86,16 @@ impl EtcdError {
         ["user name is empty", "authentication failed"]
             .iter()
             .any(|text| self.message().contains(text))
+    }
+
+    /// Whether etcd has refused a password because it needs none.
+    pub fn is_authentication_off(&self) -> bool {
+        self.message().contains("authentication is not enabled")
+    }
+
+    /// Whether users or roles have changed since the request was authorized.
+    fn is_auth_revision_old(&self) -> bool {
+        self.message().contains("revision of auth store is old")
     }
 
     /// Whether etcd has refused the login, or the user lacks a right.
@@ -156,7 +168,7 @@ pub async fn read_credential(path: &Path) -> Result<String, EtcdError> {
     })
 }
 
-/// Runs one call with a deadline. `name` is what errors call it.
+/// Runs one call with a deadline. `name` is what errors call it. Requests for keys take [`call_on_keys`].
 pub async fn call<T>(
     name: &'static str,
     deadline: Duration,

@@ -11,7 +11,7 @@ use etcd_client::{Client, GetOptions, KeyValue};
 use etcd_storage::checksum::{Sha256, Sha256Sum};
 
 use self::cursor::Cursor;
-use crate::etcd::{EtcdError, call};
+use crate::etcd::{EtcdError, call_on_keys};
 
 const PAGE_TIMEOUT: Duration = Duration::from_mins(1);
 /// etcd limits a page only by its number of keys, and holds all of it in memory. Small values may be followed by those of
@@ -42,9 +42,12 @@ pub async fn hash(client: &Client, revision: i64) -> Result<KeyspaceHash, EtcdEr
             .with_serializable()
             .with_limit(limit.try_into().unwrap_or(1));
         let max_bytes = if limit == 1 { usize::MAX } else { MAX_PAGE_BYTES };
-        let mut kv = client.kv_client().max_decoding_message_size(max_bytes);
-        let read = kv.get(cursor.start.clone(), Some(options));
-        let page = match call("read the keys", PAGE_TIMEOUT, read).await {
+        let read = |client: Client| {
+            let mut kv = client.kv_client().max_decoding_message_size(max_bytes);
+            let (start, options) = (cursor.start.clone(), options.clone());
+            async move { kv.get(start, Some(options)).await }
+        };
+        let page = match call_on_keys("read the keys", PAGE_TIMEOUT, client, read).await {
             Err(error) if limit > 1 && error.is_answer_too_large() => {
                 limit = 1;
                 continue;

@@ -15,12 +15,12 @@ use api::{
     steward::{ClusterMember, auth, certificates_hash, tls},
     v1alpha1::Alarm,
 };
-pub use etcd_backup::etcd::{CALL_TIMEOUT, EtcdError, call, connect, options};
+pub use etcd_backup::etcd::{CALL_TIMEOUT, EtcdError, call, call_on_keys, connect, get, options};
 use etcd_backup::{etcd::Tls, restore::Credentials};
 use etcd_client::{Client, GetOptions, GetResponse, Member, MemberListResponse, StatusResponse};
 use tokio::{net::TcpStream, time::timeout};
 
-use self::{logins::Login, user::StewardUser};
+use self::{logins::Login, session::Session, user::StewardUser};
 use crate::etcd_config::{running::RunningConfig, with_scheme};
 
 /// The timeout for checking whether a peer listens. One that runs accepts at once, and one that doesn't must not delay
@@ -109,13 +109,12 @@ impl Connector {
 
     /// Number of keys at a revision. etcd counts them in its index, without reading the values.
     pub async fn count_keys(&self, revision: i64) -> Result<i64, EtcdError> {
-        let options = GetOptions::new()
+        let options = &GetOptions::new()
             .with_all_keys()
             .with_count_only()
             .with_revision(revision);
-        let mut client = self.local().await?;
-        let response = call("count the keys", CALL_TIMEOUT, client.get("", Some(options))).await?;
-        Ok(response.count())
+        let count = |client| async move { get("count the keys", &client, b"", options).await };
+        Ok(Session::new(self).request(count).await?.count())
     }
 
     /// Whether there are a user name and a password.
@@ -192,7 +191,7 @@ impl Connector {
             let login = options.clone().with_user(user, password);
             match connect(urls, login.with_auto_token_refresh(true), tls.as_ref()).await {
                 // The passwords reach the pod before authentication is enabled.
-                Err(error) if error.message().contains("authentication is not enabled") => {
+                Err(error) if error.is_authentication_off() => {
                     return connect(urls, options, tls.as_ref()).await;
                 }
                 Err(error) if error.is_unauthenticated() => refusal = Some(error),
@@ -232,7 +231,7 @@ pub async fn list_members(
     consistency: Consistency,
 ) -> Result<MemberListResponse, EtcdError> {
     if consistency == Consistency::Quorum {
-        let read = call("ask for a quorum", CALL_TIMEOUT, linearizable_read(client)).await;
+        let read = linearizable_read("ask for a quorum", client).await;
         if let Err(error) = read
             && !error.is_refusal_with_quorum()
         {
@@ -244,19 +243,22 @@ pub async fn list_members(
 
 /// The cluster's revision, by a linearizable read.
 pub async fn revision(client: &mut Client) -> Result<i64, EtcdError> {
-    let response = call("read the revision", CALL_TIMEOUT, linearizable_read(client)).await?;
+    let response = linearizable_read("read the revision", client).await?;
     Ok(response.header().map_or(0, etcd_client::ResponseHeader::revision))
 }
 
 /// A linearizable read that returns no key. etcd fails the reads that are in flight when the leader changes, also in a
-/// planned transfer, and expects its clients to repeat them. The caller sets the deadline.
-pub(crate) async fn linearizable_read(client: &mut Client) -> Result<GetResponse, etcd_client::Error> {
-    loop {
-        match client.get("\0", Some(GetOptions::new().with_count_only())).await {
-            Err(etcd_client::Error::GRpcStatus(status)) if status.message() == LEADER_CHANGED => {}
-            read => return read,
+/// planned transfer, and expects its clients to repeat them. `name` is what errors call it.
+pub(crate) async fn linearizable_read(name: &'static str, client: &Client) -> Result<GetResponse, EtcdError> {
+    let read = |mut client: Client| async move {
+        loop {
+            match client.get("\0", Some(GetOptions::new().with_count_only())).await {
+                Err(etcd_client::Error::GRpcStatus(status)) if status.message() == LEADER_CHANGED => {}
+                read => return read,
+            }
         }
-    }
+    };
+    call_on_keys(name, CALL_TIMEOUT, client, read).await
 }
 
 /// The alarms of all members, each with the member's ID. A status has them as text: `memberID:123 alarm:NOSPACE `.

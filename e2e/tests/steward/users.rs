@@ -1,8 +1,9 @@
 //! The stewards switch authentication, keep a user of their own, and make those of EtcdUsers.
 
 mod access;
+mod races;
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use api::steward::auth::STEWARD;
@@ -64,6 +65,14 @@ async fn apply(rig: &Rig, users: &[User]) -> anyhow::Result<()> {
         Ok(())
     })
     .await
+}
+
+/// Makes etcd issue JWTs, and writes their key into `folder`.
+fn with_jwts(mut setup: Setup, folder: &Path) -> anyhow::Result<Setup> {
+    let key = folder.join("key");
+    std::fs::write(&key, "a key for signatures")?;
+    setup.options["auth-token"] = json!(format!("jwt,priv-key={},sign-method=HS256", key.display()));
+    Ok(setup)
 }
 
 fn auth_revision(rig: &Rig) -> anyhow::Result<u64> {
@@ -221,11 +230,8 @@ async fn users_get_their_keys_and_those_of_others_stay() -> anyhow::Result<()> {
 #[tokio::test]
 async fn backups_go_on_while_users_void_the_jwts() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let key = folder.path().join("key");
-    std::fs::write(&key, "a key for signatures")?;
-    let mut setup = Setup::single();
+    let mut setup = with_jwts(Setup::single(), folder.path())?;
     setup.etcd = "3.5";
-    setup.options["auth-token"] = json!(format!("jwt,priv-key={},sign-method=HS256", key.display()));
     let mut rig = Rig::new(setup)?;
     switch_on(&mut rig, "own")?;
     wait_for_steward(&rig, "own").await?;

@@ -1,17 +1,21 @@
-//! A long-lived connection to the steward's own member, which logs in again when needed. During its life,
-//! authentication may be turned on, the password may change, and any change of a user invalidates its JWT. The client
-//! library handles none of these.
+//! A connection to the steward's own member that chooses its login again when etcd refuses it. Authentication may be
+//! turned on, or the password may change, even between the login and the first request. The client library handles
+//! neither.
 
 use std::sync::Arc;
 
 use etcd_client::Client;
 use tokio::sync::Mutex;
 
-use super::{Connector, EtcdError};
+use super::{Connector, EtcdError, batching};
 
 /// Clones share the connection.
 #[derive(Clone)]
-pub struct Session(Arc<(Connector, Mutex<Option<Client>>)>);
+pub struct Session {
+    connector: Arc<Connector>,
+    client: Arc<Mutex<Option<Client>>>,
+    is_batched: bool,
+}
 
 impl std::fmt::Debug for Session {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -22,40 +26,66 @@ impl std::fmt::Debug for Session {
 impl Session {
     /// Connects with the first request.
     pub fn new(connector: &Connector) -> Self {
-        Self(Arc::new((connector.clone(), Mutex::default())))
+        Self {
+            connector: Arc::new(connector.clone()),
+            client: Arc::default(),
+            is_batched: false,
+        }
     }
 
+    /// Connects at once.
     pub async fn local(connector: &Connector) -> Result<Self, EtcdError> {
-        let client = connector.local().await?;
-        Ok(Self(Arc::new((connector.clone(), Mutex::new(Some(client))))))
+        let session = Self::new(connector);
+        session.client().await?;
+        Ok(session)
     }
 
-    /// Makes a request. If etcd refuses the login, connects anew, and makes it once more. After any other failure the next request
-    /// connects anew, because a client keeps the certificates and the scheme that it was made with.
+    /// Like [`Self::new`], with a connection that is [read in batches](batching).
+    pub(super) fn batched(connector: &Connector) -> Self {
+        Self {
+            is_batched: true,
+            ..Self::new(connector)
+        }
+    }
+
+    /// Makes a request. If etcd refuses it for its login, connects anew, and makes it once more.
     pub async fn request<T, F>(&self, request: impl Fn(Client) -> F) -> Result<T, EtcdError>
     where
         F: Future<Output = Result<T, EtcdError>>,
     {
-        let (connector, shared) = &*self.0;
-        let known = shared.lock().await.clone();
-        if let Some(client) = known {
-            let error = match Box::pin(request(client)).await {
+        let mut may_repeat = true;
+        loop {
+            let error = match Box::pin(request(self.client().await?)).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
-            *shared.lock().await = None;
-            if !has_outdated_login(&error) {
+            // Any failure ends the connection, because a client keeps the certificates and the scheme that it was made
+            // with.
+            *self.client.lock().await = None;
+            if !(may_repeat && has_outdated_login(&error)) {
                 return Err(error);
             }
+            may_repeat = false;
         }
-        let client = Box::pin(connector.local()).await?;
-        *shared.lock().await = Some(client.clone());
-        Box::pin(request(client)).await
+    }
+
+    async fn client(&self) -> Result<Client, EtcdError> {
+        if let Some(client) = self.client.lock().await.clone() {
+            return Ok(client);
+        }
+        let client = if self.is_batched {
+            Box::pin(batching::connect_local(&self.connector)).await?
+        } else {
+            Box::pin(self.connector.local()).await?
+        };
+        *self.client.lock().await = Some(client.clone());
+        Ok(client)
     }
 }
 
 /// Whether a new login may fix the error. This includes a denied permission: without a token, etcd takes the
-/// certificate's common name for a user, who has no rights.
+/// certificate's common name for a user, who has no rights. The client library renews an invalid token by itself, but
+/// not for a watch.
 fn has_outdated_login(error: &EtcdError) -> bool {
-    error.is_login_refused() || error.message().contains("revision of auth store is old")
+    error.is_login_refused() || error.message().contains("invalid auth token")
 }

@@ -6,13 +6,13 @@
 
 use std::{panic::resume_unwind, time::Duration};
 
-use etcd_client::{WatchOptions, WatchResponse, WatchStream, proto::PbEvent};
+use etcd_client::{Client, WatchOptions, WatchResponse, WatchStream, proto::PbEvent};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::Code;
+use tonic::{Code, Status};
 use tracing::Instrument as _;
 
-use super::{CALL_TIMEOUT, Connector, EtcdError, batching, call};
+use super::{CALL_TIMEOUT, Connector, EtcdError, call_on_keys, session::Session};
 
 /// The largest response that is taken in one piece, unless it deletes many keys.
 const MAX_WHOLE_BYTES: usize = 16 << 20;
@@ -46,7 +46,7 @@ struct Request {
     /// The first revision that hasn't been returned.
     next: i64,
     mode: Mode,
-    /// Whether the connection is [read in batches](batching).
+    /// Whether the connection is [read in batches](super::batching).
     is_batched: bool,
 }
 
@@ -80,19 +80,49 @@ impl Request {
             // etcd never splits a value, and only its own request limit bounds the size of one.
             (options, limit) = (options.with_fragment(), usize::MAX);
         }
-        let client = if self.is_batched {
-            batching::connect_local(&self.connector).await?
+        let session = if self.is_batched {
+            Session::batched(&self.connector)
         } else {
-            Box::pin(self.connector.local()).await?
+            Session::new(&self.connector)
         };
-        let mut watches = client.watch_client().max_decoding_message_size(limit);
-        let watching = watches.watch(self.key.clone().unwrap_or_default(), Some(options));
-        let stream = call(CALL, CALL_TIMEOUT, watching).await?;
+        let (confirmation, stream) =
+            create(&session, self.key.as_deref().unwrap_or_default(), &options, limit).await?;
         Ok(Watch {
             request: self,
+            confirmation: Some(confirmation),
             connection: Connection::Open(Box::new(stream)),
         })
     }
+}
+
+/// Creates a watch whose responses may have `max_bytes`. Returns etcd's confirmation, and the responses after it.
+pub(crate) async fn create(
+    session: &Session,
+    key: &[u8],
+    options: &WatchOptions,
+    max_bytes: usize,
+) -> Result<(WatchResponse, WatchStream), EtcdError> {
+    let open = |client: Client| async move {
+        let mut watches = client.watch_client().max_decoding_message_size(max_bytes);
+        let mut stream = watches.watch(key, Some(options.clone())).await?;
+        match stream.message().await? {
+            Some(response) if response.canceled() => Err(refusal(response.cancel_reason()).into()),
+            Some(confirmation) => Ok((confirmation, stream)),
+            None => Err(Status::unavailable("the connection was closed").into()),
+        }
+    };
+    let request = |client| async move { call_on_keys(CALL, CALL_TIMEOUT, &client, open).await };
+    session.request(request).await
+}
+
+/// etcd refuses a watch in a response, which has the status as text: `rpc error: code = PermissionDenied desc =
+/// etcdserver: permission denied`. This restores the message, by which errors are told apart.
+fn refusal(reason: &str) -> Status {
+    Status::cancelled(
+        reason
+            .split_once(" desc = ")
+            .map_or(reason, |(_, message)| message),
+    )
 }
 
 #[derive(Debug)]
@@ -109,6 +139,8 @@ enum Connection {
 #[derive(Debug)]
 pub struct Watch {
     request: Request,
+    /// The first response, until it is read. It tells the reader that the watch works, even if no event follows.
+    confirmation: Option<WatchResponse>,
     connection: Connection,
 }
 
@@ -130,6 +162,9 @@ impl Watch {
     /// The next response; `None` if the connection was closed. Cancel safe.
     pub async fn message(&mut self) -> Result<Option<WatchResponse>, EtcdError> {
         loop {
+            if let Some(confirmation) = self.confirmation.take() {
+                return Ok(Some(confirmation));
+            }
             match &mut self.connection {
                 Connection::Open(stream) => match stream.message().await {
                     Ok(response) => return Ok(response.inspect(|response| self.advance(response))),

@@ -23,7 +23,7 @@ use super::{error::KeyRestoreError, source};
 use crate::{
     backup_handle::{BackupHandle, SnapshotMarks},
     bootstrap::source_check::rules_for_keys,
-    etcd::{CALL_TIMEOUT, Connector, EtcdError, call},
+    etcd::{CALL_TIMEOUT, Connector, EtcdError, call, session::Session, watch},
     member::MemberContext,
     operations::ProgressReporter,
 };
@@ -167,24 +167,16 @@ impl<'a> Deletions<'a> {
 
 /// Opens a watch for deletions, and waits until etcd has confirmed it. Before that, a progress notification could
 /// overtake the first events.
-async fn watch_deletions(
-    connector: &Connector,
-    prefix: &[u8],
-    start: i64,
-) -> Result<WatchStream, KeyRestoreError> {
+async fn watch_deletions(connector: &Connector, prefix: &[u8], start: i64) -> Result<WatchStream, EtcdError> {
     let options = WatchOptions::new()
         .with_prefix()
         .with_start_revision(start)
         .with_filters([WatchFilterType::NoPut]);
-    let client = Box::pin(connector.local()).await?;
     // Responses may have any size, since deletions carry no values. `etcd::Watch` isn't used, because it reopens the
     // watch after a large response, perhaps at the compact revision.
-    let mut watches = client.watch_client().max_decoding_message_size(usize::MAX);
-    let mut watch = call(CALL, CALL_TIMEOUT, watches.watch(prefix, Some(options))).await?;
-    match call(CALL, CALL_TIMEOUT, watch.message()).await? {
-        Some(confirmation) if !confirmation.canceled() => Ok(watch),
-        _ => Err(KeyRestoreError::WatchEnded),
-    }
+    let (_confirmation, deletions) =
+        watch::create(&Session::new(connector), prefix, &options, usize::MAX).await?;
+    Ok(deletions)
 }
 
 enum Watched {

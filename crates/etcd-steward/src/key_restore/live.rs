@@ -4,7 +4,9 @@ use std::{path::PathBuf, slice, time::Duration};
 
 use api::v1alpha1::Alarm;
 use etcd_backup::restore::Refusal;
-use etcd_client::{Compare, CompareOp, ResponseHeader, StatusResponse, Txn, TxnOp, TxnOpResponse};
+use etcd_client::{
+    Client, Compare, CompareOp, ResponseHeader, StatusResponse, Txn, TxnOp, TxnOpResponse, TxnResponse,
+};
 use steward_proto::v1::KeysPreview;
 
 use super::{
@@ -13,7 +15,7 @@ use super::{
     verdict::{Entry, LiveKey},
 };
 use crate::{
-    etcd::{self, CALL_TIMEOUT, EtcdError, call, hex_id, session::Session},
+    etcd::{self, CALL_TIMEOUT, EtcdError, call, call_on_keys, hex_id, session::Session},
     maintenance::has_space,
     member::MemberContext,
     volume,
@@ -107,15 +109,13 @@ impl LiveKeys {
         batch: &[Entry],
         max_bytes: usize,
     ) -> Result<(Vec<Option<LiveKey>>, i64), KeyRestoreError> {
-        let read = self.session.request(|client| async move {
-            let gets: Vec<_> = batch
-                .iter()
-                .map(|entry| TxnOp::get(entry.key.clone(), None))
-                .collect();
-            let mut kv = client.kv_client().max_decoding_message_size(max_bytes);
-            call("read the keys", TXN_TIMEOUT, kv.txn(Txn::new().and_then(gets))).await
-        });
-        let answer = read.await?;
+        let gets: Vec<_> = batch
+            .iter()
+            .map(|entry| TxnOp::get(entry.key.clone(), None))
+            .collect();
+        let answer = self
+            .transact("read the keys", &Txn::new().and_then(gets), max_bytes)
+            .await?;
         // The client reconnects by itself, even to a cluster that a restore has replaced meanwhile.
         let header = answer
             .header()
@@ -138,20 +138,34 @@ impl LiveKeys {
     /// Writes all keys in one transaction, if each still has the modification revision that is paired with it.
     /// Otherwise writes none, and returns false.
     pub(super) async fn put_if_unchanged(&self, writes: &[(&Entry, i64)]) -> Result<bool, EtcdError> {
-        let write = self.session.request(|mut client| async move {
-            let (guards, puts): (Vec<_>, Vec<_>) = writes
-                .iter()
-                .map(|(Entry { key, value, .. }, revision)| {
-                    (
-                        Compare::mod_revision(key.clone(), CompareOp::Equal, *revision),
-                        TxnOp::put(key.clone(), value.clone(), None),
-                    )
-                })
-                .unzip();
-            let txn = client.txn(Txn::new().when(guards).and_then(puts));
-            call("write the keys", TXN_TIMEOUT, txn).await
-        });
-        Ok(write.await?.succeeded())
+        let (guards, puts): (Vec<_>, Vec<_>) = writes
+            .iter()
+            .map(|(Entry { key, value, .. }, revision)| {
+                (
+                    Compare::mod_revision(key.clone(), CompareOp::Equal, *revision),
+                    TxnOp::put(key.clone(), value.clone(), None),
+                )
+            })
+            .unzip();
+        let txn = Txn::new().when(guards).and_then(puts);
+        Ok(self
+            .transact("write the keys", &txn, MAX_ANSWER_BYTES)
+            .await?
+            .succeeded())
+    }
+
+    async fn transact(
+        &self,
+        name: &'static str,
+        txn: &Txn,
+        max_answer_bytes: usize,
+    ) -> Result<TxnResponse, EtcdError> {
+        let send = |client: Client| async move {
+            let mut kv = client.kv_client().max_decoding_message_size(max_answer_bytes);
+            kv.txn(txn.clone()).await
+        };
+        let request = |client| async move { call_on_keys(name, TXN_TIMEOUT, &client, send).await };
+        self.session.request(request).await
     }
 }
 

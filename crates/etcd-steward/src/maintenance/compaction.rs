@@ -26,7 +26,7 @@ use tracing::{info, warn};
 
 use super::{Maintenance, MaintenanceError, members::disk_time_of};
 use crate::etcd::{
-    self, CALL_TIMEOUT, Connector, EtcdError, call,
+    self, CALL_TIMEOUT, Connector, EtcdError, call, get,
     watch::{Watch, is_delete},
 };
 
@@ -99,8 +99,14 @@ pub(super) async fn compact_physically(client: &mut Client, revision: i64) -> Re
 /// Whether the client's member still has the state at `revision`.
 pub(super) async fn is_readable(client: &mut Client, revision: i64) -> Result<bool, EtcdError> {
     let options = GetOptions::new().with_serializable().with_count_only();
-    let reading = client.get("\0", Some(options.with_revision(revision)));
-    match call("read the history", CALL_TIMEOUT, reading).await {
+    match get(
+        "read the history",
+        client,
+        b"\0",
+        &options.with_revision(revision),
+    )
+    .await
+    {
         Err(error) if error.is_compacted() => Ok(false),
         read => read.map(|_| true),
     }

@@ -22,7 +22,7 @@ use etcd_client::{Client, GetOptions, Member, ResponseHeader, StatusResponse};
 use futures::future::join_all;
 
 use super::quorum::Voters;
-use crate::etcd::{CALL_TIMEOUT, Connector, EtcdError, call, hex_id, linearizable_read};
+use crate::etcd::{CALL_TIMEOUT, Connector, EtcdError, call, get, hex_id, linearizable_read};
 
 /// Why a member doesn't serve.
 #[derive(Debug)]
@@ -81,8 +81,7 @@ impl ConnectedMember {
 
     /// Makes a linearizable read to see whether the member serves, and a serializable one to tell why it doesn't.
     async fn check_reads(&self) -> Result<(), NotServing> {
-        let mut client = self.client.clone();
-        let linearizable = call("read the database", CALL_TIMEOUT, linearizable_read(&mut client));
+        let linearizable = linearizable_read("read the database", &self.client);
         match tokio::join!(linearizable, self.read_database()) {
             (_, Err(EtcdError::Timeout { after, .. })) => Err(NotServing::Busy(after)),
             (Err(EtcdError::Timeout { .. }), _) => Err(NotServing::Behind),
@@ -98,9 +97,9 @@ impl ConnectedMember {
     /// A serializable read, which the member answers from its own database.
     pub async fn read_database(&self) -> Result<(), EtcdError> {
         let options = GetOptions::new().with_serializable().with_count_only();
-        let mut client = self.client.clone();
-        let reading = client.get("\0", Some(options));
-        call("read the database", CALL_TIMEOUT, reading).await.map(drop)
+        get("read the database", &self.client, b"\0", &options)
+            .await
+            .map(drop)
     }
 
     pub fn is_leader(&self) -> bool {

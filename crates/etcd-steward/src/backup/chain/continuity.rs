@@ -36,7 +36,7 @@ use super::full_presence;
 use crate::{
     backup::context::BackupContext,
     backup_handle::BackupError,
-    etcd::{CALL_TIMEOUT, Connector, EtcdError, call, watch::has_deletion},
+    etcd::{self, Connector, EtcdError, session::Session, watch::has_deletion},
 };
 
 /// Whether a chain matches this cluster's history. The strings give the evidence, for messages to users.
@@ -270,12 +270,12 @@ async fn event_happened(
     revision: i64,
     expected: &LastEvent,
 ) -> Result<bool, EtcdError> {
-    let mut client = connector.local().await?;
-    let mut get = async |revision| {
-        let options = Some(GetOptions::new().with_revision(revision));
-        let request = client.get(key.clone(), options);
-        let response = call("read a key of the newest backup", CALL_TIMEOUT, request).await?;
-        Ok::<_, EtcdError>(response.kvs().first().cloned())
+    let session = Session::new(connector);
+    let get = async |revision| {
+        let (key, options) = (&key, &GetOptions::new().with_revision(revision));
+        let read =
+            |client| async move { etcd::get("read a key of the newest backup", &client, key, options).await };
+        Ok::<_, EtcdError>(session.request(read).await?.kvs().first().cloned())
     };
     match (expected.deleted, get(revision).await?) {
         (false, Some(kv)) => Ok(kv.mod_revision() == revision
