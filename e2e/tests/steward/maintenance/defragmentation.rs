@@ -354,15 +354,20 @@ async fn differing(rig: &Rig) -> anyhow::Result<f64> {
 }
 
 async fn wait_until_replaced(rig: &Rig, altered: usize, old: u64) -> anyhow::Result<()> {
-    rig.wait_until("it is another member with the true value", async || {
+    // etcd refuses a removal in the first seconds after a member's start, so this may take another comparison.
+    rig.wait_until("it is another member", async || {
         ensure!(rig.members[altered].id().await? != old, "it is the old one");
+        Ok(())
+    })
+    .await?;
+    rig.wait_until("it has the true value, and no report is left", async || {
         let options = Some(GetOptions::new().with_serializable());
         let mut own = rig.members[altered].client().await?;
         let read = own.get("/altered", options).await?;
         let value = read.kvs().first().context("the key")?.value_str()?;
         ensure!(value == "the true value", "{value}");
         let differing = differing(rig).await?;
-        ensure!(differing.abs() < 0.1, "{differing}");
+        ensure!(differing.abs() < 0.1, "{differing} members are said to differ");
         let alarms = own.alarm(AlarmAction::Get, AlarmType::None, None).await?;
         ensure!(alarms.alarms().is_empty(), "{alarms:?}");
         Ok(())

@@ -6,7 +6,7 @@ use std::{mem, time::Duration};
 use api::{conditions::member as condition, v1alpha1::ConditionStatus};
 use service::error_chain;
 use snapstore::SnapshotKind;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use super::{
@@ -91,7 +91,7 @@ impl MaintenanceScheduler {
                 ("LeadershipMoved", note)
             }
             Ok(Some(Replacement::Removed(member))) => {
-                term.last_replacement = Some(Instant::now());
+                term.member_replaced(self.comparison_period);
                 let note = format!(
                     "{member} was removed and joins anew; its old data is on its volume, moved aside. Backups \
                      that were taken while it led may hold that data; a full snapshot follows"

@@ -87,7 +87,7 @@ pub(super) struct TermState {
     pub(super) compactions: Compactions,
     /// CORRUPT was raised, and the next comparison has to be reported.
     pub(super) has_unreported_corruption: bool,
-    pub(super) last_replacement: Option<Instant>,
+    last_replacement: Option<Instant>,
     /// The note of the last Event about a replacement, so that it isn't published twice.
     pub(super) last_replacement_note: Option<String>,
 }
@@ -146,6 +146,14 @@ impl TermState {
         self.uncompared_since = Timestamp::now();
         self.next_comparison =
             period.and_then(|period| self.uncompared_since.checked_add(period.min(retry)).ok());
+    }
+
+    /// Records the replacement of a member, and schedules an early comparison. Only a comparison ends the report of the
+    /// difference and disarms CORRUPT, so it must not wait out the backoff that has grown while the member differed.
+    pub(super) fn member_replaced(&mut self, period: Option<Duration>) {
+        self.last_replacement = Some(Instant::now());
+        self.comparison_backoff.reset();
+        self.compared(period, false);
     }
 
     /// Postpones the next scan until a whole period has passed without a comparison. This drops a new leader's early
@@ -253,6 +261,24 @@ mod tests {
         term.compared(Some(period), false);
         term.postpone_scan(period);
         assert!(seconds_until(term.next_comparison) > 59 * 60);
+    }
+
+    #[test]
+    fn a_comparison_follows_soon_after_a_replacement_that_was_refused_for_long() {
+        let period = Some(Duration::from_hours(1));
+        let mut term = TermState::new(None, period, EarlierTerms::default());
+        for _ in 0..10 {
+            term.compared(period, false);
+        }
+        assert!(seconds_until(term.next_comparison) > 45 * 60);
+        term.member_replaced(period);
+        assert!(!term.may_replace_member());
+        let wait = seconds_until(term.next_comparison);
+        assert!(wait < 90, "{wait} s");
+        // The new member is still a learner.
+        term.compared(period, false);
+        let wait = seconds_until(term.next_comparison);
+        assert!(wait < 180, "{wait} s");
     }
 
     #[test]
