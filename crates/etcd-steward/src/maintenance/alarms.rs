@@ -1,6 +1,8 @@
 //! etcd's alarms. NOSPACE is raised when a database has reached its quota: etcd refuses writes then, also
 //! after space was freed, until the alarm is disarmed.
 
+use std::collections::BTreeSet;
+
 use api::defragmentation::reason;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client};
 use steward_proto::v1::DefragmentResult;
@@ -20,11 +22,11 @@ const MIN_GAIN: Threshold = Threshold {
     size: 0,
 };
 
-/// The IDs of the members for which each alarm is raised.
+/// The IDs of the members for which each alarm is raised. They are sets, because etcd lists them in a random order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Alarms {
-    pub(super) no_space: Vec<u64>,
-    pub(super) corrupt: Vec<u64>,
+    pub(super) no_space: BTreeSet<u64>,
+    pub(super) corrupt: BTreeSet<u64>,
 }
 
 impl Alarms {
