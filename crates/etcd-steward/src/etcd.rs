@@ -107,14 +107,10 @@ impl Connector {
         self.connect(&urls, None).await
     }
 
-    /// Number of keys at a revision. etcd counts them in its index, without reading the values.
+    /// [Counts the keys](count_keys) of the local member.
     pub async fn count_keys(&self, revision: i64) -> Result<i64, EtcdError> {
-        let options = &GetOptions::new()
-            .with_all_keys()
-            .with_count_only()
-            .with_revision(revision);
-        let count = |client| async move { get("count the keys", &client, b"", options).await };
-        Ok(Session::new(self).request(count).await?.count())
+        let count = |client| async move { count_keys(&client, revision).await };
+        Session::new(self).request(count).await
     }
 
     /// Whether there are a user name and a password.
@@ -245,6 +241,15 @@ pub async fn list_members(
 pub async fn revision(client: &mut Client) -> Result<i64, EtcdError> {
     let response = linearizable_read("read the revision", client).await?;
     Ok(response.header().map_or(0, etcd_client::ResponseHeader::revision))
+}
+
+/// Number of keys at a revision. etcd counts them in its index, without reading the values.
+pub(crate) async fn count_keys(client: &Client, revision: i64) -> Result<i64, EtcdError> {
+    let options = GetOptions::new()
+        .with_all_keys()
+        .with_count_only()
+        .with_revision(revision);
+    Ok(get("count the keys", client, b"", &options).await?.count())
 }
 
 /// A linearizable read that returns no key. etcd fails the reads that are in flight when the leader changes, also in a

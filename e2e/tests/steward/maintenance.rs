@@ -1,5 +1,6 @@
-//! Defragmentation and the compaction of history.
+//! Defragmentation, the compaction of history, and the comparison of the members' data.
 
+mod comparison;
 mod defragmentation;
 mod elections;
 mod full_databases;

@@ -11,6 +11,11 @@
 //!   member could outvote an intact one.
 //! - Only hashes with the same compact revision are compared. Otherwise a member that compacts a moment later than the
 //!   others would look corrupt.
+//! - A scan reads the databases also if the history is compacted at the newest revision, as in an idle cluster. Asked
+//!   for that revision, only members that have run since the compaction answer with its hash, so a member that has
+//!   restarted or joined would neither differ nor agree.
+//! - No member differs unless one has keys. Without any, etcd's hash includes the history that a running compaction has
+//!   yet to delete, so a slow member would look corrupt.
 //!
 //! # Example
 //!
@@ -21,16 +26,31 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use api::quorum::majority;
-use etcd_client::Member;
+use etcd_client::{HashKvResponse, Member};
 use tokio::time::timeout;
 
-use super::{Maintenance, MaintenanceError, compaction::compact_physically, members::disk_time_of};
-use crate::etcd::{self, Consistency, call, list_members};
+use super::{
+    Maintenance, MaintenanceError,
+    compaction::{compact_physically, is_readable},
+    members::disk_time_of,
+};
+use crate::etcd::{self, Consistency, call, count_keys, list_members};
 
+/// What errors call a request for a hash.
+const HASH_CALL: &str = "hash the data";
 /// A member reads its whole database for its hash.
 const HASH_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long to wait for a member's compaction. The wait is short, because the scheduler handles no alarm meanwhile.
 const COMPACTION_WAIT: Duration = Duration::from_secs(10);
+/// The revision by which `HashKV` is asked for the newest one. It doesn't match the revision of a cached hash.
+const NEWEST_REVISION: i64 = 0;
+
+/// Whether a member may answer with the hash that it has cached from a compaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum HashCache {
+    Use,
+    Bypass,
+}
 
 /// The hash of a member's data. It covers the history too, so only hashes after the same compaction are
 /// comparable.
@@ -38,6 +58,15 @@ const COMPACTION_WAIT: Duration = Duration::from_secs(10);
 struct DataHash {
     compact_revision: i64,
     hash: u32,
+}
+
+impl From<&HashKvResponse> for DataHash {
+    fn from(response: &HashKvResponse) -> Self {
+        Self {
+            compact_revision: response.compact_version(),
+            hash: response.hash(),
+        }
+    }
 }
 
 /// Identifies a member. The name isn't enough, because a replaced member rejoins under the same name with a new ID.
@@ -84,8 +113,33 @@ impl Maintenance {
         let mut client = self.connector.local().await?;
         let revision = etcd::revision(&mut client).await?;
         let listed = list_members(&mut client, Consistency::Quorum).await?;
-        let hashes = self.hashes(listed.members(), revision).await;
-        Ok(compare_members(listed.members(), &hashes))
+        // No read shows whether the first revision is compacted.
+        let may_be_compacted = revision == 1 || !is_readable(&mut client, revision - 1).await?;
+        let cache = if may_be_compacted {
+            HashCache::Bypass
+        } else {
+            HashCache::Use
+        };
+        let hashes = self.hashes(listed.members(), revision, cache).await;
+        let Some(mut comparison) = compare_members(listed.members(), &hashes) else {
+            return Ok(None);
+        };
+        if !comparison.differing.is_empty() && !self.any_has_keys(listed.members(), revision).await {
+            comparison.differing.clear();
+        }
+        Ok(Some(comparison))
+    }
+
+    /// Whether one of the members that answer has a key at `revision`.
+    async fn any_has_keys(&self, members: &[Member], revision: i64) -> bool {
+        for member in members {
+            if let Ok(client) = self.connector.member(member).await
+                && count_keys(&client, revision).await.is_ok_and(|keys| keys > 0)
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Compares the hashes that the members compute while they compact the history at `revision`.
@@ -104,7 +158,7 @@ impl Maintenance {
                 return Ok(CompactionResult::Running);
             }
         }
-        let hashes = self.hashes(listed.members(), revision).await;
+        let hashes = self.hashes(listed.members(), revision, HashCache::Use).await;
         // A hash that was kept from a compaction has the previous compact revision. A hash with this one is from a
         // scan.
         if hashes.iter().any(|(_, hash)| hash.compact_revision == revision) {
@@ -117,7 +171,7 @@ impl Maintenance {
     }
 
     /// The hashes of the members that answer. They are asked one at a time, so that a scan never stalls all clients.
-    async fn hashes(&self, members: &[Member], revision: i64) -> Vec<(MemberId, DataHash)> {
+    async fn hashes(&self, members: &[Member], revision: i64, cache: HashCache) -> Vec<(MemberId, DataHash)> {
         let mut hashes = Vec::new();
         if members.len() == 1 {
             return hashes;
@@ -127,21 +181,28 @@ impl Maintenance {
                 id: member.id(),
                 name: member.name().to_owned(),
             };
-            hashes.extend(self.hash(member, revision).await.map(|hash| (id, hash)));
+            hashes.extend(self.hash(member, revision, cache).await.map(|hash| (id, hash)));
         }
         hashes
     }
 
-    async fn hash(&self, member: &Member, revision: i64) -> Option<DataHash> {
+    async fn hash(&self, member: &Member, revision: i64, cache: HashCache) -> Option<DataHash> {
         let mut client = self.connector.member(member).await.ok()?;
         let limit = HASH_TIMEOUT + disk_time_of(&mut client).await;
-        let response = call("hash the data", limit, client.hash_kv(revision))
-            .await
-            .ok()?;
-        Some(DataHash {
-            compact_revision: response.compact_version(),
-            hash: response.hash(),
-        })
+        if cache == HashCache::Bypass {
+            let response = call(HASH_CALL, limit, client.hash_kv(NEWEST_REVISION))
+                .await
+                .ok()?;
+            // After a write in the meantime, this is the hash of a later revision.
+            if response
+                .header()
+                .is_some_and(|header| header.revision() == revision)
+            {
+                return Some(DataHash::from(&response));
+            }
+        }
+        let response = call(HASH_CALL, limit, client.hash_kv(revision)).await.ok()?;
+        Some(DataHash::from(&response))
     }
 }
 
