@@ -15,6 +15,15 @@ nextest := "cargo nextest run --workspace"
 scenarios := nextest + " --run-ignored all"
 unlimited := scenarios + " --profile unlimited --no-capture"
 
+# The tests that `test` leaves to `test-slow`, so that CI ends well within its time limit.
+export SLOW_TESTS := """
+    binary(=changes) & test(rare_lives)
+    | binary(=steward) & (
+      test(large_database) | test(process::versions::) | test(membership::handover::)
+      | test(volume_rollback::scale_out::) | test(volume_rollback::peer_scheme::)
+      | test(a_new_configuration_reaches_members_that_never_served) | test(a_member_never_starts_on_another_scheme))
+    | binary(=api_server) & (test(authority::) | test(crds::) | test(other_controllers::) | test(the_hook_applies_the_crds))"""
+
 [private]
 default:
     @just --list --unsorted
@@ -51,24 +60,32 @@ test: check build
     {{ tools }} actionlint
     actionlint
     DRUID_BBOLT_CHECK=1 {{ nextest }} --lib -E 'package(etcd-storage) & test(/^(bolt|full|schema|validate)::/)'
-    {{ nextest }} --test changes
-    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker -- \
-      --skip process::drains:: --skip large_database
+    {{ nextest }} --test changes -E "not ($SLOW_TESTS)"
+    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker \
+      -E "not ($SLOW_TESTS)" -- --skip process::drains::
     just up
     {{ cluster }}/stores.sh up gcs azurite
     {{ swift }} up
-    e2e/crowded.sh {{ scenarios }} --test api_server --test cluster_api --test stores -- --skip seaweedfs:: --skip ceph::
+    e2e/crowded.sh {{ scenarios }} --test api_server --test cluster_api --test stores \
+      -E "not ($SLOW_TESTS)" -- --skip seaweedfs:: --skip ceph::
     just test-seaweedfs
     just install
     {{ scenarios }} --test cluster
     e2e/uninstall.sh
 
-# The shaker's first seeds, the long scenarios, and the basic ones on IPv6 and other versions of Kubernetes. Replaces the dev cluster
+# The slow tests of the programs that `test` runs. They need no dev cluster
+[group("tests")]
+test-slow: build
+    {{ tools }} kubernetes kubectl helm
+    {{ nextest }} --test changes -E "$SLOW_TESTS"
+    e2e/crowded.sh {{ nextest }} --test steward -E "$SLOW_TESTS" -- --skip process::drains::
+    e2e/crowded.sh {{ scenarios }} --test api_server -E "$SLOW_TESTS"
+
+# `test-slow`, the shaker's first seeds, the long scenarios, and the basic ones on IPv6 and other versions of Kubernetes. Replaces the dev cluster
 [group("tests")]
 test-long: down
     DRUID_KUBERNETES=oldest just install one cluster
-    just down power
-    e2e/crowded.sh {{ nextest }} --test steward large_database -- --skip process::drains::
+    just down power test-slow
     {{ cluster }}/stores.sh up ceph
     {{ scenarios }} --test stores ceph::
     {{ cluster }}/stores.sh down ceph
