@@ -85,7 +85,8 @@ test-slow: build
 [group("tests")]
 test-long: down
     DRUID_KUBERNETES=oldest just install one cluster
-    just down power test-slow
+    just down power
+    just test-slow
     {{ cluster }}/stores.sh up ceph
     {{ scenarios }} --test stores ceph::
     {{ cluster }}/stores.sh down ceph
