@@ -146,8 +146,8 @@ async fn two_api_servers_and_patroni_go_through_a_renewal_a_rollout_and_a_rewind
                 let found = create(guest, &format!("{name}-{step}")).await?;
                 ensure!(found == wanted, "{found:?}");
             }
-            older.check(step).await?;
-            patroni.check(step).await
+            older.check().await.context("the system's Patroni")?;
+            patroni.check().await.context("the pinned Patroni")
         };
         let timeline = eventually(async || check(&["1-start"]).await).await?;
         for (user, other) in [("a", "/b/"), ("b", "/a/"), ("a", "/patroni/")] {

@@ -7,8 +7,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use jiff::Timestamp;
 use serde_json::{Value, json};
-use testkit::machine::{execute, free_port, tool};
+use testkit::{
+    eventually::eventually,
+    machine::{execute, free_port, tool},
+};
 use tokio::process::{Child, Command};
 
 /// PostgreSQL doesn't run as root.
@@ -17,6 +21,7 @@ const NOBODY: u32 = 65534;
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Release {
     /// Whatever is installed. Before 3.3.9, an invalid token in the renewal of its lease makes Patroni demote itself.
+    /// It stays demoted until another of its requests makes it log in again.
     System,
     /// That of `e2e/cluster/build.sh`, which logs in again.
     Pinned,
@@ -67,7 +72,7 @@ impl Patroni {
 
     /// Fails unless it holds the leader's key, and can write to etcd and read that back. Returns PostgreSQL's timeline,
     /// which each promotion raises.
-    pub(super) async fn check(&self, mark: &str) -> Result<i64> {
+    pub(super) async fn check(&self) -> Result<i64> {
         let curl = async |path: &str, more: &[&str]| -> Result<Value> {
             let url = format!("{}{path}", self.url);
             let arguments = [
@@ -77,9 +82,17 @@ impl Patroni {
             .concat();
             Ok(serde_json::from_str(&execute("curl", &arguments).await?)?)
         };
+        // The mark is new in each call, because Patroni doesn't write a configuration that is unchanged.
+        let mark = Timestamp::now().to_string();
         let change = json!({"mark": mark}).to_string();
         curl("/config", &["--request", "PATCH", "--data", &change]).await?;
-        ensure!(curl("/config", &[]).await?["mark"] == mark);
+        // Patroni answers with what its last cycle has read.
+        eventually(async || {
+            let config = curl("/config", &[]).await?;
+            ensure!(config["mark"] == mark, "{config}");
+            Ok(())
+        })
+        .await?;
         curl("/primary", &[]).await?["timeline"]
             .as_i64()
             .context("a timeline")
