@@ -1,7 +1,10 @@
 //! A tool puts a CRD of Etcds in place that lacks Druid's fields, and has one that Druid lacks.
 
 use anyhow::{Context as _, Result, ensure};
-use api::{crd::foreign::WITNESS, v1alpha1::Etcd};
+use api::{
+    crd::foreign::{WITNESS, is_complete},
+    v1alpha1::Etcd,
+};
 use e2e::{
     TestNamespace,
     api_server::install_crds,
@@ -55,14 +58,26 @@ async fn a_replaced_crd_is_completed_and_nothing_is_pruned() -> Result<()> {
             .await
     })
     .await?;
-    // Now under running controllers.
-    replace_crd(&plane).await?;
+    // The API server serves the complete CRD by now. A write to `scale` is only safe while the CRD doesn't change.
     eventually(async || plane.kubectl("-n team scale etcd t1 --replicas=0").await).await?;
-    ns.wait_until("t1", "be reconciled", |etcd: &Etcd| {
-        etcd.spec.replicas == 0 && observed(etcd)
+
+    // A write to the Etcd itself may race with the replacement, and with the controller that completes the CRD.
+    replace_crd(&plane).await?;
+    eventually(async || {
+        plane
+            .kubectl(r#"-n team patch etcd t1 --type=merge -p {"spec":{"replicas":1}}"#)
+            .await
     })
     .await?;
-    let stored = stored(&plane).await?;
+    let crds = Api::<CustomResourceDefinition>::all(ns.client.clone());
+    let stored = eventually(async || {
+        ensure!(is_complete(&crds.get(CRD).await?), "the CRD lacks Druid's fields");
+        let stored = stored(&plane).await?;
+        ensure!(stored[WITNESS] == true, "the API server still prunes");
+        ensure!(observed(&serde_json::from_value(stored.clone())?), "{stored:#}");
+        Ok(stored)
+    })
+    .await?;
     ensure!(
         stored["spec"]["later"] == 7 && stored["spec"]["etcd"]["extraOptions"][OPTION] == "256",
         "{stored:#}"

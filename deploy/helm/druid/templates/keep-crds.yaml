@@ -4,7 +4,7 @@
 {{- end }}
 {{- $ctx := dict "root" $ "name" "keep-crds" }}
 {{- $name := include "druid.clusterRole" $ctx }}
-{{- $message := "the CRD lacks Druid's fields, and this write would delete them: try again, the etcd-controller completes the CRD" }}
+{{- $message := "the CRD lacks Druid's fields, and this write would delete them" }}
 # The etcd-controller completes the CRDs that etcd-druid has too.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -44,9 +44,10 @@ spec:
   validations:
   - expression: "has(dyn(oldObject == null ? object : oldObject).druidSchema)"
     reason: Forbidden
-    message: {{ quote $message }}
+    message: "{{ $message }}: try again, the etcd-controller completes the CRD"
 ---
-# A Scale shows nothing of its Etcd, so this policy looks at the CRD.
+# A Scale shows nothing of its Etcd, so this policy looks at the CRD. The API server caches that twice, for admission and for
+# pruning, and a request that races with a change of the CRD can pass. So the message advises against a retry.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
@@ -74,5 +75,5 @@ spec:
   validations:
   - expression: params.spec.versions.exists(version, has(version.schema.openAPIV3Schema.properties.druidSchema))
     reason: Forbidden
-    message: {{ quote $message }}
+    message: "{{ $message }}: instead of scaling again, patch spec.replicas"
 {{- end }}
