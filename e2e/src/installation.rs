@@ -1,5 +1,7 @@
 //! Releases of the chart in an API server that enforces their roles and policies.
 
+use std::path::PathBuf;
+
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
@@ -89,8 +91,13 @@ impl ControlPlane {
 
     /// Runs helm or kubectl as the administrator.
     pub async fn execute(&self, program: &str, arguments: &[&str]) -> Result<String> {
-        let kubeconfig = format!("--kubeconfig={}/kubeconfig", self.folder.path().display());
+        let kubeconfig = format!("--kubeconfig={}", self.kubeconfig().display());
         execute(tool(program)?, &[arguments, &[kubeconfig.as_str()]].concat()).await
+    }
+
+    /// The administrator's kubeconfig.
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.folder.path().join("kubeconfig")
     }
 }
 

@@ -1,5 +1,7 @@
 //! A tool puts a CRD of Etcds in place that lacks Druid's fields, and has one that Druid lacks.
 
+use std::process::Stdio;
+
 use anyhow::{Context as _, Result, ensure};
 use api::{
     crd::foreign::{WITNESS, is_complete},
@@ -19,11 +21,14 @@ use kube::{
     api::{Patch, PatchParams},
 };
 use serde_json::{Value, json};
-use testkit::eventually::eventually;
+use testkit::{eventually::eventually, machine::tool};
+use tokio::{io::AsyncWriteExt as _, process::Command};
 
 const CRD: &str = "etcds.druid.gardener.cloud";
 /// Stands for the fields of the spec that only Druid knows.
 const OPTION: &str = "max-txn-ops";
+/// Part of the messages of the admission policies.
+const REFUSAL: &str = "lacks Druid's fields";
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver and helm"]
@@ -40,15 +45,7 @@ async fn a_replaced_crd_is_completed_and_nothing_is_pruned() -> Result<()> {
         "scale etcd t1 --replicas=3",
         "delete etcd t1",
     ] {
-        eventually(async || {
-            let answer = plane.kubectl(&format!("-n team {write} --dry-run=server")).await;
-            ensure!(
-                format!("{answer:?}").contains("lacks Druid's fields"),
-                "{write}: {answer:?}"
-            );
-            Ok(())
-        })
-        .await?;
+        wait_until_refused(&plane, write).await?;
     }
 
     let _controllers = plane.start_controllers("druid").await?;
@@ -61,11 +58,11 @@ async fn a_replaced_crd_is_completed_and_nothing_is_pruned() -> Result<()> {
     // The API server serves the complete CRD by now. A write to `scale` is only safe while the CRD doesn't change.
     eventually(async || plane.kubectl("-n team scale etcd t1 --replicas=0").await).await?;
 
-    // A write to the Etcd itself may race with the replacement, and with the controller that completes the CRD.
+    // Now under running controllers.
     replace_crd(&plane).await?;
     eventually(async || {
         plane
-            .kubectl(r#"-n team patch etcd t1 --type=merge -p {"spec":{"replicas":1}}"#)
+            .kubectl(r#"-n team patch etcd t1 --type=merge -p {"spec":{"later":8}}"#)
             .await
     })
     .await?;
@@ -78,12 +75,47 @@ async fn a_replaced_crd_is_completed_and_nothing_is_pruned() -> Result<()> {
         Ok(stored)
     })
     .await?;
-    ensure!(
-        stored["spec"]["later"] == 7 && stored["spec"]["etcd"]["extraOptions"][OPTION] == "256",
-        "{stored:#}"
-    );
+    let spec = &stored["spec"];
+    ensure!(spec["replicas"] == 0 && spec["later"] == 8, "{spec:#}");
+    ensure!(spec["etcd"]["extraOptions"][OPTION] == "256", "{spec:#}");
     let labels = plane.kubectl(&format!("get crd {CRD} --show-labels")).await?;
     ensure!(labels.contains("protected=true"), "{labels}");
+    Ok(())
+}
+
+/// The API server picks the schema when a request arrives, and runs admission when its body has ended.
+#[tokio::test]
+#[ignore = "needs kube-apiserver and helm"]
+async fn an_update_that_began_before_the_crd_was_completed_is_refused() -> Result<()> {
+    let (plane, ns) = start("keepCRDs=true,scope.namespaces={team}").await?;
+    let mut changed = stored(&plane).await?;
+    changed["spec"]["replicas"] = json!(0);
+    replace_crd(&plane).await?;
+    wait_until_refused(&plane, "label etcd t1 a=b").await?;
+
+    let url = "/apis/druid.gardener.cloud/v1alpha1/namespaces/team/etcds/t1";
+    let mut update = Command::new(tool("kubectl")?)
+        .args(["replace", "--raw", url, "-f", "-", "--kubeconfig"])
+        .arg(plane.kubeconfig())
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    let mut body = update.stdin.take().context("kubectl's input")?;
+    // More white space than the buffers hold, so this returns only when the API server reads the body.
+    body.write_all(&vec![b' '; 2 << 20]).await?;
+
+    install_crds(&ns.client).await?;
+    for write in ["label etcd t1 a=b", "scale etcd t1 --replicas=3"] {
+        eventually(async || plane.kubectl(&format!("-n team {write} --dry-run=server")).await).await?;
+    }
+    body.write_all(changed.to_string().as_bytes()).await?;
+    drop(body);
+
+    let error = String::from_utf8(update.wait_with_output().await?.stderr)?;
+    ensure!(error.contains(REFUSAL), "{error}");
+    let spec = &stored(&plane).await?["spec"];
+    ensure!(spec["etcd"]["extraOptions"][OPTION] == "256", "{spec:#}");
     Ok(())
 }
 
@@ -129,6 +161,15 @@ async fn start(values: &str) -> Result<(ControlPlane, TestNamespace)> {
     manifest["spec"]["etcd"]["extraOptions"] = json!({OPTION: "256"});
     ns.apply::<Etcd>(&manifest).await?;
     Ok((plane, ns))
+}
+
+async fn wait_until_refused(plane: &ControlPlane, write: &str) -> Result<()> {
+    eventually(async || {
+        let answer = plane.kubectl(&format!("-n team {write} --dry-run=server")).await;
+        ensure!(format!("{answer:?}").contains(REFUSAL), "{write}: {answer:?}");
+        Ok(())
+    })
+    .await
 }
 
 async fn stored(plane: &ControlPlane) -> Result<Value> {

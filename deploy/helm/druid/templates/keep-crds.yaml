@@ -46,7 +46,7 @@ spec:
     reason: Forbidden
     message: "{{ $message }}: try again, the etcd-controller completes the CRD"
 ---
-# A Scale shows nothing of its Etcd, so this policy looks at the CRD. The API server caches that twice, for admission and for
+# A Scale lacks `druidSchema`, so this policy looks at the CRD. The API server caches that twice, for admission and for
 # pruning, and a request that races with a change of the CRD can pass. So the message advises against a retry.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
