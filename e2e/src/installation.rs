@@ -34,8 +34,11 @@ impl ControlPlane {
             "namespace-controller",
             "clusterrole-aggregation-controller",
         ])?;
-        api.write_kubeconfig(ADMIN, api.port, &folder.path().join("kubeconfig"))?;
-        Ok(Self { api, folder })
+        let plane = Self { api, folder };
+        plane
+            .api
+            .write_kubeconfig(ADMIN, plane.api.port, &plane.kubeconfig())?;
+        Ok(plane)
     }
 
     /// Installs the release `druid` in a new namespace. `values` are those of `helm --set`.

@@ -106,6 +106,7 @@ async fn an_update_that_began_before_the_crd_was_completed_is_refused() -> Resul
     body.write_all(&vec![b' '; 2 << 20]).await?;
 
     install_crds(&ns.client).await?;
+    // Once both writes pass, the API server has the complete CRD for pruning and for admission.
     for write in ["label etcd t1 a=b", "scale etcd t1 --replicas=3"] {
         eventually(async || plane.kubectl(&format!("-n team {write} --dry-run=server")).await).await?;
     }
