@@ -153,6 +153,7 @@ impl Trial {
             ensure!(status == 200, "{path}: {status} {answer}");
             self.requested_revision = put.header().context("a header")?.revision();
             self.requests = rest;
+            self.commit_write().await?;
         }
         let cluster = self.member().cluster_id().await?;
         let identity = fs::read_to_string(self.member().volume().join("identity.json"))?;
@@ -164,6 +165,16 @@ impl Trial {
             ensure!(restoration["revision"].is_i64(), "{restoration}");
         }
         self.rig.check_etcd_members(cluster)
+    }
+
+    /// Makes etcd sync its log and its database. Left to etcd's timer, the first commit to a defragmented
+    /// database would race with the end of the procedure, and be a cut point only in some runs.
+    async fn commit_write(&self) -> Result<()> {
+        let mut client = self.member().client().await?;
+        client.put("/request", "answered", None).await?;
+        // etcd commits its batch before it hashes the database.
+        client.hash().await?;
+        Ok(())
     }
 
     /// Cuts the power, and checks what is on the disk before any process can repair it.
