@@ -3,7 +3,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
-    druid.gardener.cloud/version: "0.4.0"
+    druid.gardener.cloud/version: "0.5.0"
   name: etcdcopybackupstasks.druid.gardener.cloud
 spec:
   conversion:
