@@ -92,12 +92,8 @@ impl AuditLog {
         mem::take(&mut self.requests)
     }
 
-    /// Waits until the controllers only renew their leases. Returns when they sent their last other request.
-    pub async fn wait_until_quiet(&mut self) -> Result<Timestamp> {
-        self.wait_until_quiet_but_for(&[]).await
-    }
-
-    /// As [`Self::wait_until_quiet`], but these kinds of requests may go on.
+    /// Waits until the controllers only renew their leases, and send these kinds of requests. Returns when they sent their last
+    /// other request.
     pub async fn wait_until_quiet_but_for(&mut self, kinds: &[&str]) -> Result<Timestamp> {
         let begin = Timestamp::now();
         loop {

@@ -366,7 +366,6 @@ pub mod member {
     pub const VOLUME_READ_ONLY: &str = "VolumeReadOnly";
     pub const RECORD_UNWRITABLE: &str = "RecordUnwritable";
     pub const NO_STORE: &str = "NoStore";
-    pub const MANIFEST_PENDING: &str = "ManifestPending";
     pub const RESTORATION_FAILED: &str = "RestorationFailed";
     pub const BROKEN_OFF: &str = "BrokenOff";
     pub const RECOVERY_SOURCE_UNUSABLE: &str = "RecoverySourceUnusable";

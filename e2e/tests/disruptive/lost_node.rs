@@ -11,10 +11,10 @@ use serde_json::json;
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster, and no other test there"]
 async fn a_member_moves_to_another_node_with_a_new_volume() -> anyhow::Result<()> {
-    if env::var_os("DRUID_KUBECONFIG").is_some() {
-        eprintln!("left out: the nodes of another cluster can't be stopped");
-        return Ok(());
-    }
+    anyhow::ensure!(
+        env::var_os("DRUID_KUBECONFIG").is_none(),
+        "only the nodes of the dev cluster can be stopped"
+    );
     run("lost-node", |ns| async move {
         let mut manifest = etcd("t1", 3, &json!({}));
         node::tolerate_loss(&mut manifest);

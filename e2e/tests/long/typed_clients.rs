@@ -181,10 +181,10 @@ async fn lose(ns: &TestNamespace, pods: &[u32], claims: &[u32]) -> anyhow::Resul
 
 /// Overwrites the database of a member and restarts its pod. It has to get its data from the others, as a new member.
 async fn corrupt(ns: &TestNamespace, ordinal: u32) -> anyhow::Result<()> {
-    if env::var_os("DRUID_KUBECONFIG").is_some() {
-        eprintln!("left out: the volumes of another cluster can't be damaged");
-        return Ok(());
-    }
+    ensure!(
+        env::var_os("DRUID_KUBECONFIG").is_none(),
+        "only the volumes of the dev cluster can be damaged"
+    );
     let name = format!("t1-{ordinal}");
     let id = |member: &EtcdMember| member.status.as_ref()?.id.clone();
     let old_id = id(&ns.api().get(&name).await?);

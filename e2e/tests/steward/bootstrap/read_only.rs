@@ -27,14 +27,6 @@ impl ReadOnly {
     }
 }
 
-/// Whether this process has `CAP_SYS_ADMIN`.
-fn may_mount() -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let capabilities = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
-    let capabilities = capabilities.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
-    capabilities.is_some_and(|set| set >> 21 & 1 == 1)
-}
-
 impl Drop for ReadOnly {
     fn drop(&mut self) {
         // A killed process may still be exiting.
@@ -44,10 +36,6 @@ impl Drop for ReadOnly {
 
 #[tokio::test]
 async fn a_member_with_a_read_only_volume_waits() -> anyhow::Result<()> {
-    if !may_mount() {
-        println!("left out: this process may not mount");
-        return Ok(());
-    }
     let mut rig = Rig::start(Setup::default()).await?;
     rig.members[2].kill();
     let volume = ReadOnly::mount(&rig.members[2].volume())?;
