@@ -206,6 +206,10 @@ pub struct StewardConfig {
     pub heartbeat: Option<GoDuration>,
     /// How long a learner stays in the cluster that has never started and whose steward doesn't answer.
     pub learner_timeout: Option<GoDuration>,
+    /// How long a member that doesn't vote waits for the others' agreement to its restart. Only tests set it.
+    pub restart_alone_after: Option<GoDuration>,
+    /// How often the leader's steward asks for etcd's alarms, which have no watch. Only tests set it.
+    pub alarm_poll_interval: Option<GoDuration>,
     /// Whether the members report in their Leases, and not in EtcdMembers: see [`crate::member_record`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_in_leases: bool,

@@ -59,11 +59,6 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// How often the files are checked without a notification. Some changes of mounted Secrets cause no file event.
 const RECHECK_INTERVAL: Duration = Duration::from_mins(1);
-/// A member that hasn't voted for this long restarts without the others' agreement: the cluster doesn't
-/// depend on it, and it may need the new configuration to work at all.
-const RESTART_ALONE_AFTER: Duration = Duration::from_mins(1);
-/// This is added to [`RESTART_ALONE_AFTER`] for each ordinal, so that members without a vote don't all restart at once.
-const RESTART_ALONE_STAGGER: Duration = Duration::from_secs(20);
 const OUTDATED_CONFIG: &str = "the mounted configuration is outdated";
 
 /// Why etcd is restarted.
@@ -78,6 +73,9 @@ enum Cause {
 #[derive(Debug)]
 pub struct Rollout {
     pub context: MemberContext,
+    /// A member that hasn't voted for this long restarts without the others' agreement: the cluster doesn't
+    /// depend on it, and it may need the new configuration to work at all.
+    pub restart_alone_after: Duration,
 }
 
 impl Rollout {
@@ -157,7 +155,8 @@ impl Rollout {
             }
         };
         let ordinal = u32::try_from(context.ordinal()).unwrap_or(0);
-        let limit = RESTART_ALONE_AFTER + RESTART_ALONE_STAGGER * ordinal;
+        // Each ordinal waits a third longer, so that members without a vote don't all restart at once.
+        let limit = self.restart_alone_after + self.restart_alone_after / 3 * ordinal;
         // After a change of the CAs, etcd may vote but refuse its steward's new certificate. It then refuses those of
         // all clients too, so it counts like a member without a vote.
         let serves = context.status.read(votes)
@@ -408,7 +407,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_long_time_without_vote_counts() {
         let mut since = None;
-        let mut check = |votes| has_no_vote_for(RESTART_ALONE_AFTER, &mut since, votes);
+        let mut check = |votes| has_no_vote_for(Duration::from_mins(1), &mut since, votes);
         let advance = |seconds| tokio::time::advance(Duration::from_secs(seconds));
         assert!(!check(true));
         assert!(!check(false));

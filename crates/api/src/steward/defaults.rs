@@ -37,6 +37,14 @@ impl StewardConfig {
     pub fn learner_timeout(&self) -> Result<Duration, InvalidDuration> {
         duration_or(self.learner_timeout.as_ref(), Duration::from_mins(5))
     }
+
+    pub fn restart_alone_after(&self) -> Result<Duration, InvalidDuration> {
+        duration_or(self.restart_alone_after.as_ref(), Duration::from_mins(1))
+    }
+
+    pub fn alarm_poll_interval(&self) -> Result<Duration, InvalidDuration> {
+        duration_or(self.alarm_poll_interval.as_ref(), Duration::from_secs(10))
+    }
 }
 
 fn duration_or(value: Option<&GoDuration>, default: Duration) -> Result<Duration, InvalidDuration> {

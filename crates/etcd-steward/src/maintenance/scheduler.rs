@@ -60,8 +60,6 @@ const MIN_GAIN: Threshold = Threshold {
 const QUOTA_PRESSURE_PERCENT: u64 = 80;
 /// The share of the quota that a defragmentation outside the schedule has to free.
 const MIN_QUOTA_GAIN_PERCENT: u64 = 10;
-/// etcd has no watch for alarms.
-const ALARM_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a former leader keeps its condition `DataConsistent` after it has found a difference, so that the next
 /// leader can read it.
 const DIFFERENCE_REPORT_TIME: Duration = Duration::from_mins(1);
@@ -77,6 +75,7 @@ pub struct MaintenanceScheduler {
     /// How often the members' data is compared. With `None`, it is compared only when etcd raises CORRUPT, and the
     /// result is only reported: no member is replaced, and the alarm isn't disarmed.
     pub comparison_period: Option<Duration>,
+    pub alarm_poll_interval: Duration,
     pub operations: Operations,
     pub backups: Option<BackupHandle>,
 }
@@ -109,7 +108,7 @@ impl MaintenanceScheduler {
         let session = Session::new(&self.context.connector);
         while self.is_leader() {
             tokio::select! {
-                () = sleep(ALARM_POLL_INTERVAL) => {}
+                () = sleep(self.alarm_poll_interval) => {}
                 () = sleep_until(term.next_defragmentation) => {}
                 () = sleep_until(term.next_comparison) => {}
                 () = self.wait_until_not_leader() => break,

@@ -63,6 +63,7 @@ pub(super) fn spawn(
             .transpose()
             .context("spec.etcd.defragmentationSchedule")?,
         comparison_period: config.comparison_period().context("comparisonPeriod")?,
+        alarm_poll_interval: config.alarm_poll_interval().context("alarmPollInterval")?,
         operations: operations.clone(),
         backups: backups.clone(),
     };

@@ -53,7 +53,11 @@ pub(super) fn spawn(setup: &Setup, context: &MemberContext, tasks: &Tasks) -> an
     }
     let args = &setup.args;
     let changes = config::watch_folders(&[&args.config, &args.etcd_tls, &args.client_tls])?;
-    tasks.spawn("rollout", Rollout { context: context() }.run(changes, shutdown()));
+    let rollout = Rollout {
+        context: context(),
+        restart_alone_after: setup.config.restart_alone_after().context("restartAloneAfter")?,
+    };
+    tasks.spawn("rollout", rollout.run(changes, shutdown()));
     Ok(())
 }
 

@@ -193,6 +193,7 @@ impl Rig {
         let mut config = json!({
             "cluster": {"name": self.name, "namespace": self.namespace, "uid": self.uid, "token": self.uid, "members": members},
             "backup": if backup.is_null() { json!({}) } else { backup },
+            "alarmPollInterval": "3s",
         });
         if member.client_tls {
             config["cluster"]["clientTls"] = json!(true);

@@ -1,7 +1,6 @@
 //! A volume that Linux has made read-only, as after an error of the disk.
 
 use std::{
-    fs,
     path::{Path, PathBuf},
     process::Command,
 };

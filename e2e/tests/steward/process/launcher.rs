@@ -14,10 +14,10 @@ use nix::{
 use serde_json::json;
 use testkit::{
     machine::{free_port, write_kubeconfig},
+    member::Member,
     rig::{Rig, Setup},
     steps::install_fake_etcd,
 };
-use tokio::time::sleep;
 
 /// How long a validation waits for another process that has the database open.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -196,11 +196,13 @@ async fn intact_data_starts_without_the_api_server() -> anyhow::Result<()> {
 }
 
 /// Members whose etcds run, but have never served, get a corrected configuration without the
-/// agreement of the others, which can't give it.
+/// agreement of the others, which can't give it. They wait first, because they might still begin to serve.
 #[tokio::test]
 async fn launch_a_new_configuration_reaches_members_that_never_served() -> anyhow::Result<()> {
+    const PATIENCE: Duration = Duration::from_secs(20);
     let mut rig = Rig::new(Setup {
         backup: json!(null),
+        steward: json!({"restartAloneAfter": format!("{PATIENCE:?}")}),
         // Each listens on a peer port that the others don't know.
         options: json!({"listen-peer-urls": "http://127.0.0.1:0"}),
         ..Setup::default()
@@ -213,6 +215,8 @@ async fn launch_a_new_configuration_reaches_members_that_never_served() -> anyho
         Ok(())
     })
     .await?;
+    let etcds = |rig: &Rig| rig.members.iter().map(Member::etcd_pid).collect::<Vec<_>>();
+    let (before, changed) = (etcds(&rig), Instant::now());
     rig.change_options(json!({}))?;
     rig.wait_until("the members wait", async || {
         let (reason, message) = rig.members[0].condition("Restarting").await?;
@@ -220,8 +224,13 @@ async fn launch_a_new_configuration_reaches_members_that_never_served() -> anyho
         Ok(())
     })
     .await?;
-    // Until then they might still begin to serve.
-    sleep(Duration::from_secs(70)).await;
+    rig.wait_until("an etcd restarts", async || {
+        ensure!(etcds(&rig) != before);
+        Ok(())
+    })
+    .await?;
+    let waited = changed.elapsed();
+    ensure!(waited >= PATIENCE, "an etcd has restarted after {waited:?}");
     rig.wait_until_ready().await
 }
 

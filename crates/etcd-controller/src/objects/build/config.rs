@@ -78,6 +78,8 @@ fn steward(cluster: &ValidatedCluster, layout: &Layout) -> StewardConfig {
         comparison_period: None,
         heartbeat: options.heartbeat,
         learner_timeout: None,
+        restart_alone_after: None,
+        alarm_poll_interval: None,
         reports_in_leases: layout.member_objects.are_leases(),
         // Reports in Leases imply them, and the key would only restart the stewards.
         snapshot_leases: options.snapshot_leases && !layout.member_objects.are_leases(),
