@@ -15,7 +15,7 @@ use crate::{
     cluster::Connection,
     completion,
     error::{Outcome, Result},
-    etcdctl, explain, flags, keys, lifecycle, logs, members,
+    etcdctl, explain, flags, grpcurl, keys, lifecycle, logs, members,
     output::{self, Format},
     rescue, resources, status,
     tasks::{copy, maintenance, recover, rewind, snapshot},
@@ -47,6 +47,8 @@ enum Command {
     Logs(logs::Args),
     /// Run etcdctl with the right endpoint and credentials.
     Etcdctl(etcdctl::Args),
+    /// Run grpcurl against a steward, with the right address and certificate.
+    Grpcurl(grpcurl::Args),
     /// Write a support bundle, without secrets or values of keys.
     Report(bundle::Args),
     /// List, verify, explain or prove the backups.
@@ -171,6 +173,7 @@ impl Cli {
             Command::Explain(args) => explain::run(connection, args).boxed_local(),
             Command::Logs(args) => logs::run(connection, args).boxed_local(),
             Command::Etcdctl(args) => etcdctl::run(connection, args).boxed_local(),
+            Command::Grpcurl(args) => grpcurl::run(connection, args).boxed_local(),
             Command::Report(args) => bundle::run(connection, args).boxed_local(),
             Command::Backups(command) => backups::run(connection, command).boxed_local(),
             Command::Keys(command) => keys::run(connection, command).boxed_local(),

@@ -12,8 +12,8 @@ use kube::ResourceExt as _;
 
 use crate::{
     cluster::Connection,
-    error::{Outcome, Result, io_error, refuse},
-    exec::{Program, Sink, is_running},
+    error::{Outcome, Result, io_error},
+    exec::{Program, Sink, running_pod},
     output,
     target::{ETCD, Member, Target},
     toolbox::Toolbox,
@@ -69,7 +69,7 @@ pub(crate) async fn execute(
     output: Sink<'_>,
 ) -> Result<u8> {
     let (pods, config) = (target.pods().await?, &target.etcd.spec.etcd);
-    let pod = running_pod(target, &pods, member)?;
+    let pod = running_pod(target, &pods, member, ETCD)?;
     let login = login(&target.etcd).filter(|_| !has_flag(args, "--user"));
     if config.client_url_tls.is_none() && login.is_none() {
         let command = command(&format!("http://127.0.0.1:{}", config.client_port()), args);
@@ -106,21 +106,6 @@ pub(crate) async fn execute(
             },
         )
         .await
-}
-
-/// The first of `pods` whose etcd runs, or that of `member`.
-pub(crate) fn running_pod<'a>(target: &Target, pods: &'a [Pod], member: Option<&Member>) -> Result<&'a Pod> {
-    let mut wanted = pods
-        .iter()
-        .filter(|pod| member.is_none_or(|member| member.pod == pod.name_any()));
-    let Some(pod) = wanted.find(|pod| is_running(pod, ETCD)) else {
-        let who = member.map_or(&target.name, |member| &member.name);
-        return refuse(format!(
-            "no etcd of {who} runs: see `druidctl status {}`",
-            target.path()
-        ));
-    };
-    Ok(pod)
 }
 
 pub(crate) fn client_url(etcd: &Etcd, member: &Member) -> String {

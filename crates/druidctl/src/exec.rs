@@ -4,13 +4,14 @@ use k8s_openapi::{
     api::core::v1::{ContainerStatus, Pod},
     apimachinery::pkg::apis::meta::v1::Status,
 };
-use kube::api::AttachParams;
+use kube::{ResourceExt as _, api::AttachParams};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWriteExt as _, BufReader};
 
 use crate::{
     error::{Result, io_error, refuse, request_error},
     output,
     scope::Scope,
+    target::{Member, Target},
 };
 
 /// Receives the output of a program, line by line.
@@ -104,6 +105,26 @@ pub(crate) fn containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
             .chain(&status.container_statuses)
             .flatten()
     })
+}
+
+/// The first of `pods` in which the container runs, or that of `member`.
+pub(crate) fn running_pod<'a>(
+    target: &Target,
+    pods: &'a [Pod],
+    member: Option<&Member>,
+    container: &str,
+) -> Result<&'a Pod> {
+    let mut wanted = pods
+        .iter()
+        .filter(|pod| member.is_none_or(|member| member.pod == pod.name_any()));
+    let Some(pod) = wanted.find(|pod| is_running(pod, container)) else {
+        let who = member.map_or(&target.name, |member| &member.name);
+        return refuse(format!(
+            "no {container} of {who} runs: see `druidctl status {}`",
+            target.path()
+        ));
+    };
+    Ok(pod)
 }
 
 pub(crate) fn is_running(pod: &Pod, container: &str) -> bool {

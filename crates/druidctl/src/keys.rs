@@ -18,7 +18,7 @@ use crate::{
     cluster::Connection,
     error::{Outcome, Result},
     etcdctl,
-    exec::{Program, is_running},
+    exec::{Program, is_running, running_pod},
     output,
     target::{ETCD, Member, Target, voters},
     tasks::{restore_keys, snapshot},
@@ -158,7 +158,7 @@ async fn top(target: &Target, args: &TopArgs) -> Result<Outcome> {
         Some(name) => Some(target.member(name)?),
         None => fullest(target, &pods).await?,
     };
-    let pod = etcdctl::running_pod(target, &pods, member.as_ref())?;
+    let pod = running_pod(target, &pods, member.as_ref(), ETCD)?;
     output::note(&format!("reading the database of {}", pod.name_any()));
     let mut toolbox = Toolbox::of(target).await?;
     toolbox.place_beside(Some(pod));

@@ -17,6 +17,7 @@ mod etcdctl;
 mod exec;
 mod explain;
 mod flags;
+mod grpcurl;
 mod hint;
 mod invocation;
 mod keys;
@@ -37,6 +38,7 @@ mod tasks;
 #[cfg(test)]
 mod testing;
 mod toolbox;
+mod tunnel;
 
 use std::process::ExitCode;
 

@@ -10,6 +10,7 @@ use e2e::{
     namespace::{WAIT_TIMEOUT, etcd, has, run},
     store::Store,
 };
+use testkit::machine::built_binary;
 use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
 
 const REFERENCE: &str = include_str!("../../../docs/reference/steward.md");
@@ -24,10 +25,14 @@ const TUNNEL: &str = "
     done
 ";
 
-/// The page's functions, without the client certificate.
+/// The page's functions and `druidctl grpcurl`, without the client certificate.
 const WITHOUT_CERTIFICATE: &str = r#"
     g() { grpcurl -cacert $dir/ca.crt -authority $host "$@"; }
     h() { curl --fail-with-body --cacert $dir/ca.crt --resolve $host:8080:127.0.0.1 "$@"; }
+    druidctl() {
+      [[ " $* " == *" -- "* ]] || set -- "$@" --
+      "$program" -n $ns "$@" -cert= -key=
+    }
 "#;
 
 /// All blocks of commands for a cluster of any size. Those that need more than one member are marked `bash`.
@@ -38,19 +43,24 @@ fn blocks(text: &str) -> Vec<&str> {
         .collect()
 }
 
-/// The first block, changed for this cluster, and all commands of the other blocks.
-fn documented(namespace: &str, etcd: &str) -> anyhow::Result<(String, Vec<&'static str>)> {
-    const CLUSTER: &str = "ns=default etcd=demo ";
-    let blocks = blocks(REFERENCE);
-    let (first, others) = blocks.split_first().context("no block of commands")?;
-    ensure!(
-        first.contains(CLUSTER),
-        "the first block doesn't name the cluster"
-    );
-    let prepared = first.replace(CLUSTER, &format!("ns={namespace} etcd={etcd} "));
+/// The block that gets the certificate, changed for this namespace, and all commands of the other blocks.
+fn documented(namespace: &str) -> anyhow::Result<(String, Vec<&'static str>)> {
+    const NAMESPACE: &str = "ns=default ";
+    let (first, others): (Vec<_>, Vec<_>) = blocks(REFERENCE)
+        .into_iter()
+        .partition(|block| block.starts_with(NAMESPACE));
+    let first = first.first().context("no block names the namespace")?;
+    let prepared = first.replace(NAMESPACE, &format!("ns={namespace} "));
     let commands: Vec<_> = others.iter().flat_map(|block| block.lines()).collect();
     ensure!(commands.len() > 10, "only {commands:?}");
-    Ok((format!("set -euo pipefail\n{prepared}{TUNNEL}"), commands))
+    let druidctl = format!(
+        r#"program='{}'; druidctl() {{ "$program" -n $ns "$@"; }}"#,
+        built_binary("druidctl")?.display()
+    );
+    Ok((
+        format!("set -euo pipefail\n{druidctl}\n{prepared}{TUNNEL}"),
+        commands,
+    ))
 }
 
 async fn bash(script: &str) -> anyhow::Result<String> {
@@ -75,7 +85,7 @@ async fn bash(script: &str) -> anyhow::Result<String> {
 }
 
 async fn all_work(ns: &TestNamespace) -> anyhow::Result<()> {
-    let (preparation, commands) = documented(&ns.name, "t1")?;
+    let (preparation, commands) = documented(&ns.name)?;
     // `set -v` prints the commands between their output.
     let typed = commands.join("\n");
     let out = bash(&format!("{preparation}set -v\n{typed}\n")).await?;
@@ -99,7 +109,7 @@ async fn all_work(ns: &TestNamespace) -> anyhow::Result<()> {
 }
 
 async fn all_are_refused_without_certificate(ns: &TestNamespace) -> anyhow::Result<()> {
-    let (preparation, commands) = documented(&ns.name, "t1")?;
+    let (preparation, commands) = documented(&ns.name)?;
     let mut typed = String::new();
     for command in commands {
         if !command.contains("ealth") {
@@ -121,10 +131,10 @@ async fn all_are_refused_without_certificate(ns: &TestNamespace) -> anyhow::Resu
 async fn documented_calls_of_a_steward_work_with_a_certificate_only() -> anyhow::Result<()> {
     run("documented", |ns| async move {
         let backup = ns.backup(Store::S3).await?;
-        ns.start_etcd(&etcd("t1", 1, &backup)).await?;
-        ns.put_keys("t1-0", "/documented/", 3).await?;
+        ns.start_etcd(&etcd("demo", 1, &backup)).await?;
+        ns.put_keys("demo-0", "/documented/", 3).await?;
         let backed_up = |etcd: &Etcd| has(etcd, "BackupReady");
-        ns.wait_until("t1", "have its backups ready", backed_up).await?;
+        ns.wait_until("demo", "have its backups ready", backed_up).await?;
         all_work(&ns).await?;
         all_are_refused_without_certificate(&ns).await
     })

@@ -4,14 +4,9 @@
 use std::{collections::BTreeMap, error::Error, io, iter, sync::Arc, time::Duration};
 
 use etcd_client::{Channel, Client, GetOptions, ResponseHeader, StatusResponse};
-use futures::{
-    FutureExt as _,
-    future::{join_all, ready},
-};
+use futures::future::{join_all, ready};
 use go_net::tls::{self, Identity};
 use hyper_util::rt::TokioIo;
-use k8s_openapi::api::core::v1::Pod;
-use kube::client::UpgradeConnectionError::ProtocolSwitch;
 use rustls::pki_types::ServerName;
 use tokio::{
     io::{AsyncReadExt as _, DuplexStream},
@@ -25,7 +20,7 @@ use super::{
     credentials::Token,
     facts::{Cluster, Member, Serving},
 };
-use crate::scope::Scope;
+use crate::{scope::Scope, tunnel::forward};
 
 /// Longer than etcd waits for a quorum, so that its own error is shown.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -288,27 +283,6 @@ impl Certificates {
         };
         call(forward(scope, &endpoint.pod, port, greet)).await
     }
-}
-
-/// Does some `work` on a connection to a port of a pod.
-async fn forward<T>(
-    scope: &Scope,
-    pod: &str,
-    port: u16,
-    work: impl AsyncFnOnce(DuplexStream) -> Result<T, BoxError>,
-) -> Result<T, BoxError> {
-    let forwarder = scope.api::<Pod>().portforward(pod, &[port]).await;
-    let mut forwarder = forwarder.map_err(|error| match error {
-        kube::Error::UpgradeConnection(ProtocolSwitch(code)) if code == 403 => {
-            "you need the rights `get` and `create` on `pods/portforward`".into()
-        }
-        error => BoxError::from(error),
-    })?;
-    let forwarded = forwarder.take_stream(port).zip(forwarder.take_error(port));
-    let (stream, fault) = forwarded.ok_or("the port isn't forwarded")?;
-    // The stream only ends if the port is closed. The kubelet says why.
-    let result = work(stream).await;
-    result.map_err(|error| fault.now_or_never().flatten().map_or(error, BoxError::from))
 }
 
 /// Adds a deadline, and reduces an error to its cause.
