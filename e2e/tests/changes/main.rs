@@ -12,7 +12,15 @@ mod members;
 mod stewards;
 mod world;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    thread,
+};
 
 use testkit::machine::setting;
 use tokio::{runtime, task::LocalSet};
@@ -31,10 +39,8 @@ fn each_change_ends_as_asked_or_is_refused() {
         setting("MODEL_SEED", 1).unwrap(),
     );
     let mut seen = BTreeMap::<Seen, u64>::new();
-    for seed in first..first + lives {
-        for event in check(seed, lives == 1) {
-            *seen.entry(event).or_default() += 1;
-        }
+    for event in check_all(first..first + lives, lives == 1) {
+        *seen.entry(event).or_default() += 1;
     }
     println!("{lives} lives without a violation: {seen:?}");
     assert!(
@@ -48,24 +54,38 @@ fn rare_lives_have_no_violation() {
     let seeds = include_str!("rare_seeds.txt")
         .lines()
         .filter(|line| !line.starts_with('#'));
-    for seed in seeds.flat_map(str::split_whitespace) {
-        check(seed.parse().unwrap(), false);
-    }
+    let seeds = seeds.flat_map(str::split_whitespace);
+    check_all(seeds.map(|seed| seed.parse().unwrap()), false);
+}
+
+/// Checks the lives on all cores, until one has a violation. Returns what each of them has seen.
+fn check_all(seeds: impl Iterator<Item = u64> + Send, prints: bool) -> Vec<Seen> {
+    let (seeds, has_failed) = (Mutex::new(seeds), AtomicBool::new(false));
+    let next = || seeds.lock().unwrap().next().filter(|_| !has_failed.load(Relaxed));
+    let work = || {
+        let seen = iter::from_fn(next).map(|seed| check(seed, prints));
+        let seen: Result<Vec<_>, _> = seen.collect();
+        seen.inspect_err(|_| has_failed.store(true, Relaxed)).unwrap()
+    };
+    thread::scope(|scope| {
+        let cores = thread::available_parallelism().unwrap().get();
+        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
+        let seen = workers.into_iter().flat_map(|worker| worker.join().unwrap());
+        seen.flatten().collect()
+    })
 }
 
 /// A life with a violation is always printed, because a seed doesn't fix the order of requests within a second.
 #[expect(clippy::print_stdout, reason = "the life is the output of the test")]
-fn check(seed: u64, prints: bool) -> BTreeSet<Seen> {
+fn check(seed: u64, prints: bool) -> Result<BTreeSet<Seen>, String> {
     let world = SharedWorld::default();
     let result = live(seed, &world);
     if prints || result.is_err() {
-        for line in world.lock().trace.iter().take(TRACE_LINES) {
-            println!("{line}");
-        }
+        // In one piece, because other lives may print too.
+        let trace = &world.lock().trace;
+        println!("{}", trace[..trace.len().min(TRACE_LINES)].join("\n"));
     }
-    result
-        .map_err(|violation| format!("seed {seed}: violation: {violation:#}"))
-        .unwrap()
+    result.map_err(|violation| format!("seed {seed}: violation: {violation:#}"))
 }
 
 /// Time only passes in this runtime while all of its tasks wait.
