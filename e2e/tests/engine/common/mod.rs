@@ -21,9 +21,13 @@ use etcd_storage::{
     restore::Options,
 };
 
+const FIXTURES: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../crates/etcd-storage/tests/fixtures"
+);
+
 pub(crate) fn cases() -> Vec<Case> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
-    let mut cases: Vec<Case> = fs::read_dir(root)
+    let mut cases: Vec<Case> = fs::read_dir(FIXTURES)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.is_dir())
@@ -35,11 +39,7 @@ pub(crate) fn cases() -> Vec<Case> {
 }
 
 pub(crate) fn case(name: &str) -> Case {
-    Case::read(
-        Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("tests/fixtures")
-            .join(name),
-    )
+    Case::read(Path::new(FIXTURES).join(name))
 }
 
 /// A folder of the fixtures.

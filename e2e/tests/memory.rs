@@ -1,6 +1,7 @@
-//! Memory is bounded for any input. The only test of this file, as it measures its process.
+//! The engine's memory is bounded for any input. The only test of this file, as it measures its process.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "in a test that is how an error is shown")]
 
+#[path = "engine/common/mod.rs"]
 mod common;
 
 use std::{

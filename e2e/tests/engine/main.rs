@@ -1,8 +1,7 @@
-//! The engine with real backups and real etcd servers. These tests are one program, so that what they share is optimized
-//! once.
+//! The engine of `etcd-storage`, with real backups and real etcd servers. In that crate, these tests would be optimized
+//! like its code, which takes longer than it saves.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "in a test that is how an error is shown")]
 
-#[path = "../common/mod.rs"]
 mod common;
 mod damage;
 mod data_dir;
