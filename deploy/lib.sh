@@ -18,6 +18,17 @@ write_checksums() {
   echo "$sums" >"$DIST/SHA256SUMS"
 }
 
+pack_image() { # pack_image FOLDER_OF_PROGRAMS REGISTRY/NAME:TAG ARCHIVE
+  local image=${2##*/}
+  local files=("$1/${image%:*}")
+  [[ $image != etcd-steward:* ]] || files+=("$1/etcd-launcher")
+  DRUID_IMAGE_REGISTRY=${2%/*} IMAGE_USER=65532:65532 IMAGE_OUTPUT=$3 \
+    "$HERE/image.sh" "$image" "[\"/${image%:*}\"]" "${files[@]/%/=/}" "$CA_CERTIFICATES=$CA_CERTIFICATES" \
+    LICENSE=/licenses/ "$1/NOTICES.txt=/licenses/"
+}
+
+is_registry() { [[ $1 =~ ^(localhost|[^/]*[.:][^/]*)(/[a-z0-9._-]+)+$ ]]; } # is_registry HOST/PATH
+
 rust_target() { # rust_target ARCHITECTURE
   case $1 in
     amd64) echo x86_64-unknown-linux-gnu ;;

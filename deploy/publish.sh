@@ -15,7 +15,7 @@
 # shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"
 registry=${1:-}
-[[ $registry =~ ^(localhost|[^/]*[.:][^/]*)(/[a-z0-9._-]+)+$ ]] ||
+is_registry "$registry" ||
   die "usage: publish.sh REGISTRY [PROFILE], with a host and a path in lower case, such as registry.example.com/druid"
 ARCHITECTURES=(amd64 arm64)
 OCI=application/vnd.oci.image

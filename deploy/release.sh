@@ -26,13 +26,6 @@ platform_of() { # platform_of RUST_TARGET: such as darwin-arm64
   echo "$system-$processor"
 }
 
-image() { # image PROGRAM...: named after the first one
-  local files=("${@/#/$programs/}")
-  DRUID_IMAGE_REGISTRY=docker.io IMAGE_USER=65532:65532 IMAGE_OUTPUT=$DIST/$1-$suffix.oci.tar \
-    "$HERE/image.sh" "druid/$1:$VERSION" "[\"/$1\"]" "${files[@]/%/=/}" "$CA_CERTIFICATES=$CA_CERTIFICATES" \
-    LICENSE=/licenses/ "$programs/NOTICES.txt=/licenses/"
-}
-
 digests() { # digests IMAGE...: as values for the chart
   local name
   printf 'image:\n  digests:\n'
@@ -55,8 +48,7 @@ for_linux() { # for_linux ARCHITECTURE [PROFILE]
   deploy/programs.sh "$1" "$programs" "${2:-}"
   cp "$programs/NOTICES.txt" "$DIST/NOTICES-$suffix.txt"
 
-  for name in "${CONTROLLERS[@]}" druidctl; do image "$name"; done
-  image etcd-steward etcd-launcher
+  for name in "${IMAGES[@]}"; do pack_image "$programs" "docker.io/druid/$name:$VERSION" "$DIST/$name-$suffix.oci.tar"; done
   digests "${CHART_IMAGES[@]}" >"$DIST/digests-$suffix.yaml"
   for name in "${PROGRAMS[@]}"; do
     cargo sbom --cargo-package "$name" --output-format cyclone_dx_json_1_6 >"$DIST/$name-$suffix.cdx.json"

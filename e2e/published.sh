@@ -1,5 +1,5 @@
 #!/bin/bash
-# Publish a release to a registry on loopback, and use it as docs/usage/install.md says, outside of the checkout: verify it, mirror
+# Publish a release to a registry on loopback, and use it as docs/usage/publish.md says, outside of the checkout: verify it, mirror
 # it to a registry with a password, install it with Helm 4 and with install.yaml, and do the tutorial. Also runs the steward for the
 # other architecture. It needs the dev cluster alone, and leaves it without Druid.
 #
