@@ -15,6 +15,16 @@ nextest := "cargo nextest run --workspace"
 scenarios := nextest + " --run-ignored all"
 unlimited := scenarios + " --profile unlimited --no-capture"
 
+# Most scenarios wait for etcd or Kubernetes, so each core takes several.
+export NEXTEST_TEST_THREADS := env("NEXTEST_TEST_THREADS", shell("echo $((4 * $1))", num_cpus()))
+
+# The stages of `test` and `test-long`, in their order. `run` and the workflow read these two lines.
+test_stages := "lint unit charts changes loopback api-servers stores cluster"
+long_stages := "oldest-kubernetes power test-slow other-stores shakers drains long:1/3 long:2/3 long:3/3 disruptive upgrades helm ipv6 newest-kubernetes"
+
+# The test programs that other recipes run. `unit` runs all the rest, so a new program runs unless it is added here.
+not_unit := "api_server|changes|cli|cluster|cluster_api|cluster_shaker|disruptive|drills|engine|long|power|robustness|shaker|steward|stores|upgrades"
+
 # The tests that `test` leaves to `test-slow`, so that CI ends well within its time limit.
 export SLOW_TESTS := """
     binary(=changes) & test(rare_lives)
@@ -32,76 +42,28 @@ default:
 demo:
     @e2e/demo.sh
 
-# Style, lints, generated files, and the tests that need no server. Without root and Go
-[group("tests")]
-check:
-    {{ tools }} cargo-nextest cargo-deny
-    cargo fmt --all -- --check
-    git ls-files -co --exclude-standard -- run .ci/run '*.sh' | xargs shellcheck
-    cargo deny --locked check bans licenses sources
-    if timeout 60 cargo deny fetch db; then cargo deny --locked check advisories; \
-    else echo "skipped the advisories: their database can't be reached"; fi
-    cargo clippy --workspace --all-targets --all-features -- -D warnings
-    cargo test --workspace --doc --quiet
-    cargo build --workspace --bins
-    {{ nextest }} --profile check --lib --bins {{ prepend("--test=", "architecture crds docs install memory model releases snapstore usage") }}
+# Build the images, and install Druid in the cluster of your kubeconfig: `deploy` loads them into the nodes, `deploy REGISTRY` pushes them
+deploy to="nodes" profile="":
+    DRUID_KUBECONFIG={{ quote(env("DRUID_KUBECONFIG", env("KUBECONFIG", env("HOME") / ".kube/config"))) }} \
+      deploy/install.sh {{ quote(to) }} {{ profile }}
 
-# The tests of S3 on a second server. SeaweedFS isn't built from source
-[private]
-test-seaweedfs:
-    if command -v weed || command -v micromamba; then \
-      {{ cluster }}/stores.sh up seaweedfs && {{ scenarios }} --test stores seaweedfs::; \
-    else echo "skipped the tests on SeaweedFS: install micromamba, or put its program weed on the PATH"; fi
-
-# `check`, then tests with etcd, with API servers and stores, and the basic scenarios in the dev cluster. CI runs this
+# The stages `lint` and `unit`. Without root and Go
 [group("tests")]
-test: check build
-    e2e/lint-chart.sh
-    {{ tools }} actionlint
-    actionlint
-    DRUID_BBOLT_CHECK=1 {{ nextest }} --lib -E 'package(etcd-storage) & test(/^(bolt|full|schema|validate)::/)'
-    {{ nextest }} --test changes -E "not ($SLOW_TESTS)"
-    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker \
-      -E "not ($SLOW_TESTS)" -- --skip process::drains::
-    just up
-    {{ cluster }}/stores.sh up gcs azurite
-    {{ swift }} up
-    e2e/crowded.sh {{ scenarios }} --test api_server --test cluster_api --test stores \
-      -E "not ($SLOW_TESTS)" -- --skip seaweedfs:: --skip ceph::
-    just test-seaweedfs
-    just install
-    {{ scenarios }} --test cluster
-    e2e/uninstall.sh
+check: (stages "lint unit")
 
-# The slow tests of the programs that `test` runs. They need no dev cluster
+# Lints, tests with etcd, with API servers and stores, and the basic scenarios in the dev cluster. CI runs this
 [group("tests")]
-test-slow: build
-    {{ tools }} kubernetes kubectl helm
-    {{ nextest }} --test changes -E "$SLOW_TESTS"
-    e2e/crowded.sh {{ nextest }} --test steward -E "$SLOW_TESTS" -- --skip process::drains::
-    e2e/crowded.sh {{ scenarios }} --test api_server -E "$SLOW_TESTS"
+test: (stages test_stages)
 
-# `test-slow`, the shaker's first seeds, the long scenarios, and the basic ones on IPv6 and other versions of Kubernetes. Replaces the dev cluster
+# The slow tests, the shakers' first seeds, the long scenarios, upgrades, IPv6 and other versions of Kubernetes. Replaces the dev cluster
 [group("tests")]
-test-long: down
-    DRUID_KUBERNETES=oldest just install one cluster
-    just down power
-    just test-slow
-    {{ cluster }}/stores.sh up ceph
-    {{ scenarios }} --test stores ceph::
-    {{ cluster }}/stores.sh down ceph
-    just shake 8 1 4 shake-cluster 4 1 4 robustness
-    {{ tools }} cert-manager prometheus etcd-druid-objects patroni
-    {{ cluster }}/images.sh etcd:3.4
-    {{ unlimited }} --test steward process::drains::
-    {{ scenarios }} --test long --test disruptive
-    e2e/releases/build.sh
-    {{ scenarios }} --test upgrades
-    just down install
-    e2e/helm.sh
-    DRUID_IP_FAMILIES=IPv6 just down install one cluster
-    DRUID_KUBERNETES=newest just down install one cluster
+test-long: down (stages long_stages)
     just down
+
+# Run these stages, except those that have passed with the same inputs. A stage that is called by its name alone always runs
+[group("tests")]
+stages +names:
+    @e2e/stages.sh {{ names }}
 
 # Publish a release to a registry on loopback, verify and mirror it, and do the tutorial on it. Replaces the dev cluster
 [group("tests")]
@@ -113,6 +75,136 @@ test-release profile="dev": down up
 [group("tests")]
 one program *filter: build
     {{ scenarios }} --test {{ program }} {{ filter }}
+
+# The metadata of a stage lists what it reads, beside its test programs: see e2e/stages.sh.
+
+# Style, lints, licenses and advisories
+[group("stages of test"), metadata(".", ":!*.md")]
+lint:
+    {{ tools }} cargo-deny
+    cargo fmt --all -- --check
+    git ls-files -co --exclude-standard -- run .ci/run '*.sh' | xargs shellcheck
+    cargo deny --locked check bans licenses sources
+    if timeout 60 cargo deny fetch db; then cargo deny --locked check advisories; \
+    else echo "skipped the advisories: their database can't be reached"; fi
+    cargo clippy --workspace --all-targets --all-features -- -D warnings
+
+# The tests that need no server, also those of the manual and of generated files
+[group("stages of test"), metadata(".")]
+unit:
+    {{ tools }} cargo-nextest
+    cargo build --workspace --bins
+    {{ scenarios }} --profile check --lib --test '*' -E 'not (kind(test) & binary(/^({{ not_unit }})$/) | test(=record_interface))'
+
+# The charts with their alerts and health checks, and the workflows
+[group("stages of test"), metadata("deploy", "docs/runbooks", "e2e/monitoring", "e2e/lint-*.sh", ".github")]
+charts:
+    e2e/lint-chart.sh
+    {{ tools }} actionlint
+    actionlint
+
+# The real controllers answer random edits, tasks and faults in simulated time
+[group("stages of test"), metadata("e2e/tests/changes")]
+changes:
+    {{ tools }} cargo-nextest
+    {{ nextest }} --test changes -E "not ($SLOW_TESTS)"
+
+# The engine, the command line and the stewards, with real etcds on loopback
+[group("stages of test"), metadata("bin/etcd-steward", "bin/etcd-launcher", "crates/etcd-storage", "docs/reference/damage.md")]
+loopback: build
+    DRUID_BBOLT_CHECK=1 {{ nextest }} --lib -E 'package(etcd-storage) & test(/^(bolt|full|schema|validate)::/)'
+    e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker \
+      -E "not ($SLOW_TESTS)" -- --skip process::drains::
+
+# The controllers, the charts and the CRDs, with real API servers
+[group("stages of test"), metadata("bin/*", "deploy/helm", "examples")]
+api-servers: build up
+    {{ tools }} helm
+    e2e/crowded.sh {{ scenarios }} --test api_server --test cluster_api -E "not ($SLOW_TESTS)"
+
+# Servers of S3, Google Cloud Storage, Azure Blob Storage and Swift
+[group("stages of test"), metadata("bin/etcd-steward", "bin/etcd-launcher", "crates/etcd-storage/tests/fixtures", "crates/snapstore/tests")]
+stores: build
+    {{ cluster }}/stores.sh up s3 other-s3 gcs azurite
+    {{ swift }} up
+    e2e/crowded.sh {{ scenarios }} --test stores -- --skip seaweedfs:: --skip ceph::
+
+# The basic scenarios in the dev cluster
+[group("stages of test"), metadata("bin/*", "deploy/helm", "examples", "e2e/install.sh", "e2e/uninstall.sh")]
+cluster: install
+    {{ scenarios }} --test cluster
+    e2e/uninstall.sh
+
+# The basic scenarios on the oldest supported Kubernetes
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "examples", "e2e/install.sh")]
+oldest-kubernetes: (in-new-cluster "DRUID_KUBERNETES=oldest")
+
+# The basic scenarios on the newest supported Kubernetes
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "examples", "e2e/install.sh")]
+newest-kubernetes: (in-new-cluster "DRUID_KUBERNETES=newest")
+
+# The basic scenarios in a cluster with IPv6 alone
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "examples", "e2e/install.sh")]
+ipv6: (in-new-cluster "DRUID_IP_FAMILIES=IPv6")
+
+# The cluster is removed after a failure too, or the next stage would run in it.
+[private]
+in-new-cluster setting:
+    just down
+    trap 'just down' EXIT; export {{ setting }}; just install; {{ scenarios }} --test cluster
+
+# Cut the power, fill the disk, or fail a call at each step that writes a volume or a Local store
+[group("stages of test-long"), metadata("bin/etcd-steward", "bin/etcd-launcher", "crates/etcd-storage/tests/fixtures")]
+power *filter: build
+    {{ tools }} syscall-gate
+    {{ scenarios }} --profile unlimited --success-output immediate --test-threads $((3 * {{ num_cpus() }})) --test power {{ filter }}
+
+# The slow tests of the programs that `test` runs. They need no dev cluster
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "examples", "crates/etcd-storage/tests/fixtures")]
+test-slow: build
+    {{ tools }} kubernetes kubectl helm
+    {{ nextest }} --test changes -E "$SLOW_TESTS"
+    e2e/crowded.sh {{ nextest }} --test steward -E "$SLOW_TESTS" -- --skip process::drains::
+    e2e/crowded.sh {{ scenarios }} --test api_server -E "$SLOW_TESTS"
+
+# The tests of S3 again, on SeaweedFS and Ceph
+[group("stages of test-long"), metadata("bin/etcd-steward", "bin/etcd-launcher", "crates/etcd-storage/tests/fixtures")]
+other-stores: build
+    trap '{{ cluster }}/stores.sh down seaweedfs ceph' EXIT; \
+      {{ cluster }}/stores.sh up seaweedfs ceph; {{ scenarios }} --test stores seaweedfs:: ceph::
+
+# The first seeds of both shakers, and of etcd's robustness checker
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "examples", "e2e/install.sh")]
+shakers: (shake "8" "1" "4") (shake-cluster "4" "1" "4") robustness
+
+# Drains under clients, one at a time: they count the requests that time out
+[group("stages of test-long"), metadata("bin/etcd-steward", "bin/etcd-launcher", "e2e/tests/steward/process")]
+drains: build
+    {{ unlimited }} --test steward process::drains::
+
+# The scenarios that take minutes in the dev cluster, or a part of them: `long 2/3`
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "examples", "e2e/install.sh", "docs/runbooks")]
+long part="1/1": install
+    {{ tools }} cert-manager prometheus etcd-druid-objects patroni
+    {{ cluster }}/images.sh etcd:3.4
+    {{ scenarios }} --test long --partition count:{{ part }}
+
+# The scenarios that stop nodes, or change the CRDs or the installation
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "examples", "e2e/install.sh")]
+disruptive: install
+    {{ scenarios }} --test disruptive
+
+# Upgrades from each release, under writers
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "e2e/install.sh", "e2e/releases")]
+upgrades: install
+    e2e/releases/build.sh
+    {{ scenarios }} --test upgrades
+
+# Installs, upgrades and rollbacks with Helm 3 and 4. Replaces the dev cluster
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "e2e/install.sh", "e2e/releases", "e2e/helm.sh")]
+helm:
+    just down install
+    e2e/helm.sh
 
 # Scenarios that measure time, for a quiet machine. The longest, `soak` and `shake_controllers`, only run if you name them
 [group("by hand")]
@@ -137,12 +229,6 @@ model-changes lives="1000" seed=`date +%s` profile="dev":
 shake runs="20" seed=`date +%s` parallel="4": build
     {{ tools }} kubernetes
     SHAKE_RUNS={{ runs }} SHAKE_SEED={{ seed }} SHAKE_PARALLEL={{ parallel }} {{ unlimited }} --test shaker
-
-# Cut the power, fill the disk, or fail a call at each step that writes a volume or a Local store
-[group("by hand")]
-power *filter: build
-    {{ tools }} syscall-gate
-    {{ scenarios }} --profile unlimited --success-output immediate --test-threads 6 --test power {{ filter }}
 
 # The shaker in the dev cluster: random edits, mistakes, tasks, kills and evictions. `shake-cluster 1 17` repeats seed 17
 [group("by hand")]

@@ -141,6 +141,30 @@ fn no_modules_import_each_other_in_a_circle() {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
+/// Building the examples in comments and a harness for each program takes a minute, so the justfile leaves them out.
+#[test]
+fn no_test_is_where_no_stage_looks() {
+    for file in crates()
+        .values()
+        .flat_map(|folder| rust_files(&folder.join("src")))
+    {
+        let text = fs::read_to_string(&file).unwrap();
+        let comments = text.lines().filter_map(|line| line.trim().strip_prefix("//"));
+        let fences = comments.filter_map(|comment| comment.split_once("```"));
+        assert!(
+            fences.step_by(2).all(|(_, language)| language == "text"),
+            "{}: make the example a test, or mark it as `text`",
+            file.display()
+        );
+        let is_program = file.ends_with("main.rs") || file.iter().any(|folder| folder == "bin");
+        assert!(
+            !(is_program && text.contains("test]")),
+            "{}: move the test into the library",
+            file.display()
+        );
+    }
+}
+
 /// Code that the tests of several crates share belongs in `testkit`.
 #[test]
 fn no_path_attribute_leaves_its_crate() {
