@@ -1,4 +1,5 @@
-//! Runs the commands of docs/tutorial.md in one shell, and compares what its application prints with the page.
+//! Runs the commands of docs/tutorial.md in one shell, and compares what its application prints with the page. Also runs the
+//! example of the README.
 
 use anyhow::{Context as _, Result, ensure};
 use api::v1alpha1::Etcd;
@@ -12,6 +13,7 @@ use testkit::machine::{built_binary, execute};
 use tokio::time::timeout;
 
 const TUTORIAL: &str = include_str!("../../../docs/tutorial.md");
+const README: &str = include_str!("../../../README.md");
 const END_OF_STEP: &str = "end-of-step";
 
 /// Runs the druidctl in `$0`, and answers its question as the page says.
@@ -72,6 +74,39 @@ async fn the_tutorial_gets_the_deleted_keys_back() -> Result<()> {
         );
         shop.check_quiet().await?;
         execute("bash", &["-euc", clean_up]).await.map(drop)
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn the_example_of_the_readme_takes_a_snapshot() -> Result<()> {
+    run("readme", |ns| async move {
+        let store = ns.store(Store::S3, "demo-backup").await?;
+        let field = |name: &str| {
+            store[name]
+                .as_str()
+                .with_context(|| format!("the store has no {name}"))
+        };
+        let example = steps(README).find(|step| step.commands.starts_with("kubectl"));
+        let example = example.context("the README has no example")?;
+        let script = example
+            .commands
+            .replace("kubectl", &format!("kubectl -n {}", ns.name))
+            .replace("prefix: hello", &format!("prefix: {}", field("prefix")?))
+            .replace("http://10.88.0.1:9000", field("endpointOverride")?);
+        let printed = execute("bash", &["-euc", &script]).await?;
+
+        let headings = |text: &str| {
+            let lines = text.lines().filter(|line| line.starts_with("NAME"));
+            lines
+                .flat_map(str::split_whitespace)
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
+        let shown = example.shown_output.context("the README shows no output")?;
+        ensure!(headings(shown) == headings(&printed), "it prints\n{printed}");
+        ns.check_quiet().await
     })
     .await
 }
