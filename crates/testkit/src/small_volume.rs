@@ -8,16 +8,15 @@ use crate::disk::write_until_full;
 pub struct SmallVolume(tempfile::TempDir);
 
 impl SmallVolume {
-    /// `None` if this process may not mount.
-    pub fn mount(bytes: u64) -> Option<Self> {
+    /// Needs root. The stage `unit` doesn't have that, so name a library's test `…_on_a_small_volume`.
+    pub fn mount(bytes: u64) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mount = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "test"])
             .arg(folder.path())
-            .output();
-        mount
-            .is_ok_and(|mount| mount.status.success())
-            .then_some(Self(folder))
+            .status();
+        assert!(mount.unwrap().success(), "this process may not mount a volume");
+        Self(folder)
     }
 
     pub fn path(&self) -> &Path {

@@ -130,9 +130,7 @@ fn etcd_data_fits_twice_the_quota_after_ten_times_the_quota_was_written() {
 
     // The smaller volume can't hold the full snapshot and the result at once.
     for size in [2 * QUOTA, QUOTA * 3 / 2] {
-        let Some(volume) = SmallVolume::mount(size) else {
-            return println!("skipped: this process may not mount a volume");
-        };
+        let volume = SmallVolume::mount(size);
         let whole = options_for(&volume.path().join("data"), from_ref(&address), "source", MINOR);
         let error = restore(&chain, &whole, &mut |_| ControlFlow::Continue(())).unwrap_err();
         assert!(format!("{error:?}").contains("StorageFull"), "{error:?}");

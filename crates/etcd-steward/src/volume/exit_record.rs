@@ -31,10 +31,8 @@ mod tests {
 
     /// etcd can run on a full volume: it may only have to be compacted.
     #[test]
-    fn a_start_on_a_full_volume_leaves_no_clean_exit() {
-        let Some(volume) = SmallVolume::mount(4 << 20) else {
-            return;
-        };
+    fn a_start_without_room_leaves_no_clean_exit_on_a_small_volume() {
+        let volume = SmallVolume::mount(4 << 20);
         ExitRecord::now(ExitState::Clean).write(volume.path()).unwrap();
         assert!(read(volume.path()).unwrap().is_clean());
         // Otherwise deleting this file would free the space for the new record.

@@ -269,10 +269,8 @@ mod tests {
     }
 
     #[test]
-    fn a_full_volume_stays_claimed() {
-        let Some(volume) = SmallVolume::mount(4 << 20) else {
-            return;
-        };
+    fn the_claim_outlasts_a_lack_of_room_on_a_small_volume() {
+        let volume = SmallVolume::mount(4 << 20);
         let own = identity("t1-1", "a");
         own.claim(volume.path()).unwrap();
         SmallVolume::fill(&volume.path().join("data"));

@@ -74,10 +74,8 @@ async fn nothing_is_changed_if_the_backups_are_no_longer_needed() {
 
 /// The old data is a copy that an earlier restore has moved aside.
 #[tokio::test]
-async fn old_data_gives_way_on_a_full_volume() {
-    let Some(volume) = SmallVolume::mount(4 << 20) else {
-        return;
-    };
+async fn old_data_gives_way_on_a_small_volume() {
+    let volume = SmallVolume::mount(4 << 20);
     let (context, aside) = (member(volume.path()), volume.path().join("new.aside-1"));
     fs::create_dir(&aside).unwrap();
     SmallVolume::fill(&aside.join("db"));

@@ -92,10 +92,8 @@ async fn a_time_between_two_full_snapshots_is_refused() {
 }
 
 #[tokio::test]
-async fn a_rehearsal_leaves_room_for_etcd() {
-    let Some(volume) = SmallVolume::mount(4 << 20) else {
-        return;
-    };
+async fn a_rehearsal_leaves_room_for_etcd_on_a_small_volume() {
+    let volume = SmallVolume::mount(4 << 20);
     let check = rehearsed(&member(volume.path()), "etcd36", &RestorePoint::Revision(42)).await;
     assert!(check.damage.contains("no room"), "{check:?}");
 }
