@@ -94,7 +94,7 @@ lint:
 unit:
     {{ tools }} cargo-nextest
     cargo build --workspace --bins
-    {{ scenarios }} --profile check --lib --test '*' -E 'not (kind(test) & binary(/^({{ not_unit }})$/) | test(=record_interface))'
+    {{ scenarios }} --profile check --lib --test '*' -E 'not (kind(test) & binary(/^({{ not_unit }})$/) | test(=record_interface) | test(on_a_small_volume))'
 
 # The charts with their alerts and health checks, and the workflows
 [group("stages of test"), metadata("deploy", "docs/runbooks", "e2e/monitoring", "e2e/lint-*.sh", ".github")]
@@ -110,9 +110,9 @@ changes:
     {{ nextest }} --test changes -E "not ($SLOW_TESTS)"
 
 # The engine, the command line and the stewards, with real etcds on loopback
-[group("stages of test"), metadata("bin/etcd-steward", "bin/etcd-launcher", "crates/etcd-storage", "docs/reference/damage.md")]
+[group("stages of test"), metadata("bin/etcd-steward", "bin/etcd-launcher", "crates/etcd-storage", "crates/etcd-steward", "docs/reference/damage.md")]
 loopback: build
-    DRUID_BBOLT_CHECK=1 {{ nextest }} --lib -E 'package(etcd-storage) & test(/^(bolt|full|schema|validate)::/)'
+    DRUID_BBOLT_CHECK=1 {{ nextest }} --lib -E 'package(etcd-storage) & test(/^(bolt|full|schema|validate)::/) | test(on_a_small_volume)'
     e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker \
       -E "not ($SLOW_TESTS)" -- --skip process::drains::
 
@@ -174,7 +174,7 @@ other-stores: build
       {{ cluster }}/stores.sh up seaweedfs ceph; {{ scenarios }} --test stores seaweedfs:: ceph::
 
 # The first seeds of both shakers, and of etcd's robustness checker
-[group("stages of test-long"), metadata("bin/*", "deploy/helm", "examples", "e2e/install.sh")]
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "examples", "e2e/install.sh", "crates/etcd-storage/tests/fixtures")]
 shakers: (shake "8" "1" "4") (shake-cluster "4" "1" "4") robustness
 
 # Drains under clients, one at a time: they count the requests that time out
@@ -195,7 +195,7 @@ disruptive: install
     {{ scenarios }} --test disruptive
 
 # Upgrades from each release, under writers
-[group("stages of test-long"), metadata("bin/*", "deploy/helm", "e2e/install.sh", "e2e/releases")]
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "examples", "e2e/install.sh", "e2e/releases")]
 upgrades: install
     e2e/releases/build.sh
     {{ scenarios }} --test upgrades

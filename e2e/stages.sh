@@ -45,6 +45,7 @@ inputs() { # inputs RECIPE [ARGUMENT]: one line for each, which ends with its na
     while read -r input; do
       if [[ $input == bin/* ]]; then programs "${input#bin/}" || exit; else patterns+=("$input"); fi
     done <<<"$declared"
+    echo "${DRUID_VALUES:-}"
     files "${COMMON[@]}" && files "${patterns[@]}" && test_programs "$@"
   } | checksums
 }
@@ -56,7 +57,7 @@ run() { # run RECORD RECIPE [ARGUMENT]: sets result
   before=$(inputs "$@") || { rm -f "$record".{passed,log} && return 0; }
   if [[ -f $record.passed && ! ${CI:-} ]]; then
     if [[ $before == "$(<"$record.passed")" ]]; then result=unchanged && return 0; fi
-    echo "changed: $(diff "$record.passed" - <<<"$before" | awk '/^[<>]/ {sub(".*/(deps|debug)/", "", $NF); print $NF}' | sort -u | head -8 | xargs)"
+    echo "changed: $(sort "$record.passed" - <<<"$before" | uniq -u | sed -E 's/.* //; s,.*/(deps|debug)/,,' | sort -u | sed -n 1,8p | xargs)"
   fi
   rm -f "$record.passed"
   just "$@" 2>&1 | tee "$record.log" || return 0
@@ -67,7 +68,7 @@ run() { # run RECORD RECIPE [ARGUMENT]: sets result
 
 count() { # count passed|failed LOG: of the tests, by nextest's summaries
   local words=${1/failed/'(exec )?failed|timed out'}
-  { grep -saE '^ +Summary \[' "$2" | grep -oE "[0-9]+ ($words)" || true; } | awk '{sum += $1} END {print sum + 0}'
+  { sed 's/\x1b\[[0-9;]*m//g' "$2" 2>/dev/null | grep -aE '^ +Summary \[' | grep -oE "[0-9]+ ($words)" || true; } | awk '{sum += $1} END {print sum + 0}'
 }
 
 row() { printf '%-20s %-10s %7s %7s %8s\n' "$@"; }

@@ -21,7 +21,9 @@ install() {
     "$bin/pip" install -q "swift==$VERSION"
   fi
   if [[ ! -x $CACHE/swift/memcached/usr/bin/memcached ]]; then
-    (cd "$CACHE/swift" && apt-get download -q memcached libevent-2.1-7 &&
+    local libevent # its name differs between releases
+    libevent=$(apt-cache depends memcached | awk '/Depends: libevent/ {print $2}')
+    (cd "$CACHE/swift" && apt-get download -q memcached "$libevent" &&
       for package in memcached_*.deb libevent*.deb; do dpkg-deb -x "$package" memcached; done)
   fi
 }
