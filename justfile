@@ -94,7 +94,9 @@ lint:
 unit:
     {{ tools }} cargo-nextest
     cargo build --workspace --bins
-    {{ scenarios }} --profile check --lib --test '*' -E 'not (kind(test) & binary(/^({{ not_unit }})$/) | test(=record_interface) | test(on_a_small_volume))'
+    {{ scenarios }} --profile check --lib -E 'not (test(=record_interface) | test(on_a_small_volume))' \
+      $(cargo metadata --format-version 1 --no-deps | jq -r '.packages[].targets[] | select(.kind == ["test"]) | "--test=" + .name' \
+        | grep -vxE -- '--test=({{ not_unit }})')
 
 # The charts with their alerts and health checks, and the workflows
 [group("stages of test"), metadata("deploy", "docs/runbooks", "e2e/monitoring", "e2e/lint-*.sh", ".github")]
