@@ -24,7 +24,7 @@ const KINDS: [Kind; 6] = [
 /// Clusters that only 0.2.0 and later releases can have.
 const LATER_KINDS: [Kind; 2] = [Kind::Rewound, Kind::Encrypted];
 /// The release to which users can go back.
-const LAST_RELEASE: &str = "b0ab6148";
+const LAST_RELEASE: &str = "6343aefc";
 /// The tag of today's images.
 const TODAY: &str = "dev";
 
@@ -44,6 +44,12 @@ async fn from_539ee5f() -> Result<()> {
 #[ignore = "replaces Druid in the dev cluster"]
 async fn from_180aea7d() -> Result<()> {
     upgrade_from("180aea7d", &[&KINDS[..], &LATER_KINDS].concat()).await
+}
+
+#[tokio::test]
+#[ignore = "replaces Druid in the dev cluster"]
+async fn from_b0ab6148() -> Result<()> {
+    upgrade_from("b0ab6148", &[&KINDS[..], &LATER_KINDS].concat()).await
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use super::{
     *,
 };
 
-const RELEASES: [&str; 4] = ["304eeaf", "539ee5f", "180aea7d", "b0ab6148"];
+const RELEASES: [&str; 5] = ["304eeaf", "539ee5f", "180aea7d", "b0ab6148", "6343aefc"];
 
 /// The Etcd `main` with three members and TLS, as a release has left it.
 fn recorded(release: &str) -> Arc<Server> {
@@ -133,7 +133,7 @@ async fn releases_are_told_apart_by_their_reports() {
         let member: EtcdMember = recorded(release).get("main-0").unwrap();
         member.status.unwrap().lacks(Capability::ScaleIn)
     };
-    assert_eq!(RELEASES.map(lacks), [true, false, false, false]);
+    assert_eq!(RELEASES.map(lacks), [true, false, false, false, false]);
 }
 
 #[tokio::test]
