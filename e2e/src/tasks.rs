@@ -227,19 +227,14 @@ impl TestNamespace {
 
 /// Waits until a pod of a Job runs, and returns its name.
 pub async fn running_pod(ns: &TestNamespace, job: &str) -> anyhow::Result<String> {
-    ns.wait_until(job, "run", |job: &Job| operator::job::is_ready(job))
-        .await?;
     let running = ListParams::default()
         .labels(&format!("job-name={job}"))
         .fields("status.phase=Running");
-    Ok(ns
-        .api::<Pod>()
-        .list(&running)
-        .await?
-        .items
-        .first()
-        .context("no pod runs")?
-        .name_any())
+    let found = async || {
+        let pods = ns.api::<Pod>().list(&running).await?;
+        Ok(pods.items.first().context("no pod runs")?.name_any())
+    };
+    eventually(&format!("a pod of Job {job} runs"), WAIT_TIMEOUT, found).await
 }
 
 /// `spec.config` of the task in a file of `examples/`.

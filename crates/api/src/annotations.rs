@@ -192,6 +192,8 @@ pub struct AppliedState {
     pub awaited_etcd_image: Option<String>,
     /// Only an update of Druid has changed the pod template, so the pods aren't replaced at once.
     pub update_pending: bool,
+    /// The pod template is the one that has served, because that of the spec hasn't passed its preflight.
+    pub is_withheld: bool,
     /// The defaults that the etcd-controller chose for the pods, in a form that is private to it. The ConfigMap has them too.
     pub pod_defaults: Option<Value>,
     /// The storage class and size in the spec, in a form that is private to the etcd-controller.
@@ -208,6 +210,7 @@ impl AppliedState {
             initial_cluster: get(key::INITIAL_CLUSTER).cloned(),
             awaited_etcd_image: get(key::AWAITED_ETCD_IMAGE).cloned(),
             update_pending: get(key::UPDATE_PENDING).is_some(),
+            is_withheld: get(key::WITHHELD).is_some(),
             pod_defaults: get(key::POD_DEFAULTS).and_then(|text| text.parse().ok()),
             storage: get(key::APPLIED_STORAGE).and_then(|text| text.parse().ok()),
         }
@@ -226,6 +229,7 @@ impl AppliedState {
                 (key::INITIAL_CLUSTER, state.initial_cluster),
                 (key::AWAITED_ETCD_IMAGE, state.awaited_etcd_image),
                 (key::UPDATE_PENDING, state.update_pending.then(String::new)),
+                (key::WITHHELD, state.is_withheld.then(String::new)),
                 (key::POD_DEFAULTS, text(state.pod_defaults)),
                 (key::APPLIED_STORAGE, text(state.storage)),
             ],

@@ -8,6 +8,7 @@
 pub mod announcement;
 pub mod backup_access;
 pub mod capability;
+pub mod companion;
 pub mod conditions;
 pub mod crd;
 pub mod defragmentation;

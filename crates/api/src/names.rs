@@ -15,6 +15,8 @@ pub const ETCD_CONTAINER: &str = "etcd";
 pub const STEWARD_CONTAINER: &str = "etcd-steward";
 /// The init container of a member's pod that brings the launcher.
 pub const INSTALL_CONTAINER: &str = "install";
+/// The init container that gives the folders of Local stores to Druid's user.
+pub const CHOWN_CONTAINER: &str = "change-backup-bucket-permissions";
 
 /// StatefulSet, PodDisruptionBudget and ServiceAccount carry the Etcd's own name.
 pub fn stateful_set(etcd: &str) -> String {

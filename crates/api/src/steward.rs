@@ -20,6 +20,9 @@ use crate::{
 
 /// Name of the file in the ConfigMap.
 pub const FILE: &str = "steward.yaml";
+/// The ConfigMap has a file of this name while the members' setup is on probation. A crash of etcd may be the setup's
+/// fault then, so no steward takes it for evidence against the data.
+pub const PROBATION_FILE: &str = "on-probation";
 
 /// The name in the certificates of all stewards of an Etcd. Druid's clients verify this name whatever address
 /// they dial.

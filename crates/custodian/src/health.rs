@@ -89,7 +89,12 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
     if observed < set.metadata.generation {
         return not_updated("the StatefulSet controller hasn't observed the newest template yet".to_owned());
     }
-    let (updated, wanted) = (updated_pods(cluster), cluster.wanted_members());
+    let (state, wanted) = (AppliedState::of(set), cluster.wanted_members());
+    let updated = if state.is_withheld {
+        0
+    } else {
+        updated_pods(cluster)
+    };
     let message = format!("{updated} of {wanted} pods have the newest template");
     let outdated: Vec<_> = wanted_members(cluster, members)
         .filter(|member| member.is_outdated())
@@ -102,7 +107,7 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
         ))
     } else if updated == wanted {
         with_newest_template(cluster, message)
-    } else if AppliedState::of(set).update_pending {
+    } else if state.update_pending {
         let message = format!(
             "{message}. Only Druid was updated: the pods are replaced in the maintenance window, with the next change \
              of the spec, or on request"
@@ -120,8 +125,7 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
 fn with_newest_template(cluster: &ObservedCluster, message: String) -> Condition {
     if let Some(error) = cluster.reconcile_error() {
         // After a rollback, the newest template isn't that of the spec.
-        let is_rolled_back = error.code == LastError::ROLLOUT_BLOCKED;
-        let status = if is_rolled_back {
+        let status = if error.is_of_rollout() {
             ConditionStatus::False
         } else {
             ConditionStatus::Unknown

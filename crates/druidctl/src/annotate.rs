@@ -82,10 +82,11 @@ pub(crate) async fn run(connection: &Connection, args: &Args, request: Request) 
 pub(crate) async fn reconcile(connection: &Connection, args: &ReconcileArgs) -> Result<Outcome> {
     let targets = annotate(connection, &args.etcds, Request::Reconcile).await?;
     let all_settled = async {
+        let mut are_done = true;
         for target in &targets {
-            settle(target).await?;
+            are_done &= settle(target).await? == Outcome::Success;
         }
-        Ok(Outcome::Success)
+        Ok(Outcome::success_if(are_done))
     };
     match (args.watch, args.wait) {
         (true, _) => all_settled.await,

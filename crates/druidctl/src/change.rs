@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::{
     conditions::{all_members_ready, all_members_updated},
     labels::annotation,
-    v1alpha1::{Etcd, LastOperationState},
+    v1alpha1::{Etcd, LastOperationState, RollbackState},
 };
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -62,7 +62,8 @@ pub(crate) async fn within(
     Ok(Outcome::Failure)
 }
 
-/// Shows what the controllers do, until `end` returns how the change has ended.
+/// Shows what the controllers do, until `end` returns how the change has ended. It fails if a member is stuck with a change
+/// that can't be rolled back.
 pub(crate) async fn follow(
     target: &Target,
     mut end: impl FnMut(&Etcd) -> Option<(Outcome, String)>,
@@ -72,7 +73,10 @@ pub(crate) async fn follow(
         let Some(etcd) = etcd.filter(|etcd| etcd.uid() == target.etcd.uid()) else {
             return refuse(format!("Etcd {} was deleted", target.name));
         };
-        let ended = end(&etcd);
+        let stuck = etcd
+            .rollback()
+            .filter(|rollback| rollback.state == RollbackState::Impossible);
+        let ended = end(&etcd).or_else(|| Some((Outcome::Failure, stuck?.message.clone())));
         if ended.is_none() {
             progress.show(&activity(&etcd));
         }
@@ -83,19 +87,46 @@ pub(crate) async fn follow(
     Ok(outcome)
 }
 
-/// Waits until the spec is carried out.
+/// Waits until the spec is carried out, or is rolled back.
 pub(crate) async fn settle(target: &Target) -> Result<Outcome> {
     follow(target, |etcd| {
-        let text = match etcd.spec.replicas {
-            0 => format!(
-                "{0} hibernates. To start it, run `druidctl wake {0}`",
-                target.path()
-            ),
-            _ => format!("all members of {} serve, and are up to date", target.path()),
-        };
-        is_settled(etcd).then_some((Outcome::Success, text))
+        let failure = etcd
+            .rollback()
+            .map(|rollback| (Outcome::Failure, rollback.message.clone()));
+        failure.or_else(|| success(target, etcd))
     })
     .await
+}
+
+/// Waits until all members serve again. A change that they can't be given doesn't fail their wake-up.
+pub(crate) async fn wake_up(target: &Target) -> Result<Outcome> {
+    follow(target, |etcd| {
+        let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
+        let blocked = errors.find(|error| error.is_of_rollout());
+        let awake = blocked
+            .filter(|_| holds(etcd, all_members_ready::TYPE))
+            .map(|error| {
+                let text = format!(
+                    "all members of {} serve, but {}",
+                    target.path(),
+                    error.description
+                );
+                (Outcome::Success, text)
+            });
+        awake.or_else(|| success(target, etcd))
+    })
+    .await
+}
+
+fn success(target: &Target, etcd: &Etcd) -> Option<(Outcome, String)> {
+    let text = match etcd.spec.replicas {
+        0 => format!(
+            "{0} hibernates. To start it, run `druidctl wake {0}`",
+            target.path()
+        ),
+        _ => format!("all members of {} serve, and are up to date", target.path()),
+    };
+    is_settled(etcd).then_some((Outcome::Success, text))
 }
 
 /// The patch that sets these fields of the spec, and has them carried out.
@@ -125,17 +156,18 @@ pub(crate) fn activity(etcd: &Etcd) -> String {
 }
 
 /// Conditions only count for the generation that they were determined for.
+fn holds(etcd: &Etcd, type_: &str) -> bool {
+    etcd.condition(type_)
+        .is_some_and(|found| found.is_true() && found.observed_generation == etcd.metadata.generation)
+}
+
 pub(crate) fn is_settled(etcd: &Etcd) -> bool {
     let (Some(status), generation) = (&etcd.status, etcd.metadata.generation) else {
         return false;
     };
-    let holds = |type_| {
-        etcd.condition(type_)
-            .is_some_and(|found| found.is_true() && found.observed_generation == generation)
-    };
     let members_followed = match etcd.spec.replicas {
         0 => status.replicas.unwrap_or(0) == 0,
-        _ => holds(all_members_ready::TYPE) && holds(all_members_updated::TYPE),
+        _ => holds(etcd, all_members_ready::TYPE) && holds(etcd, all_members_updated::TYPE),
     };
     members_followed
         && status.observed_generation == generation

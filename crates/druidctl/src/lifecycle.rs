@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::{
-    change::{ChangeArgs, follow, settle, spec_patch},
+    change::{ChangeArgs, follow, settle, spec_patch, wake_up},
     cluster::Connection,
     error::{Outcome, Result, refuse},
     members,
@@ -82,7 +82,13 @@ impl EditArgs {
         self.change.wait(target, end).await
     }
 
-    async fn apply_spec(&self, target: &Target, spec: Value, consequence: Option<String>) -> Result<Outcome> {
+    async fn apply_spec(
+        &self,
+        target: &Target,
+        spec: Value,
+        consequence: Option<String>,
+        end: impl Future<Output = Result<Outcome>>,
+    ) -> Result<Outcome> {
         if target.etcd.is_of_etcd_druid() {
             return refuse(format!(
                 "Etcd {0} is etcd-druid's: run `druidctl takeover {0}` first",
@@ -90,7 +96,7 @@ impl EditArgs {
             ));
         }
         let patch = spec_patch(&target.etcd, &spec);
-        self.apply(target, &patch, consequence, settle(target)).await
+        self.apply(target, &patch, consequence, end).await
     }
 }
 
@@ -116,6 +122,7 @@ pub(crate) async fn restart(connection: &Connection, args: &RestartArgs) -> Resu
         &target,
         json!({"annotations": {RESTARTED_AT: Timestamp::now()}}),
         consequence,
+        settle(&target),
     )
     .await
 }
@@ -130,6 +137,7 @@ pub(crate) async fn hibernate(connection: &Connection, args: &EditArgs) -> Resul
         &target,
         json!({"replicas": 0}),
         (target.etcd.spec.replicas > 0).then_some(consequence),
+        settle(&target),
     )
     .await
 }
@@ -141,11 +149,10 @@ pub(crate) async fn wake(connection: &Connection, args: &WakeArgs) -> Result<Out
         args.replicas,
     ) {
         (0, Some(wanted)) => wanted.get(),
-        // The records of the members stay during hibernation.
-        (0, None) => target.scope.records(Some(&target.name)).await?.len(),
+        (0, None) => awake_replicas(&target).await?,
         (awake, Some(wanted)) if wanted.get() != awake => {
             return refuse(format!(
-                "Etcd {0} doesn't hibernate: run `kubectl -n {1} scale etcd {0} --replicas {wanted}`",
+                "Etcd {0} doesn't hibernate: run `kubectl -n {1} patch etcd {0} --type merge -p 'spec: {{replicas: {wanted}}}'`",
                 target.name, target.scope.namespace
             ));
         }
@@ -158,8 +165,19 @@ pub(crate) async fn wake(connection: &Connection, args: &WakeArgs) -> Result<Out
         ));
     }
     args.edit
-        .apply_spec(&target, json!({"replicas": replicas}), None)
+        .apply_spec(&target, json!({"replicas": replicas}), None, wake_up(&target))
         .await
+}
+
+/// The number of members that the Etcd was meant to have before it hibernated.
+async fn awake_replicas(target: &Target) -> Result<usize> {
+    let status = target.etcd.status.as_ref();
+    if let Some(replicas) = status.and_then(|status| status.awake_replicas?.try_into().ok()) {
+        return Ok(replicas);
+    }
+    // It has hibernated since an earlier release. With an even number of records, one is of a spare or joining member.
+    let records = target.scope.records(Some(&target.name)).await?.len();
+    Ok(records.saturating_sub(usize::from(records.is_multiple_of(2))))
 }
 
 pub(crate) async fn takeover(connection: &Connection, args: &TakeoverArgs) -> Result<Outcome> {

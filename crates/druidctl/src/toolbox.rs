@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use api::{
-    gardener,
+    companion, gardener,
     labels::{self, component},
     names,
     steward::path,
@@ -14,10 +14,11 @@ use api::{
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{
-        Affinity, Container, EmptyDirVolumeSource, PersistentVolumeClaimVolumeSource, Pod, PodReadinessGate,
-        PodSpec, PodTemplateSpec, Volume, VolumeMount,
+        Affinity, Container, EmptyDirVolumeSource, PersistentVolumeClaimVolumeSource, Pod, PodSpec,
+        PodTemplateSpec, Volume, VolumeMount,
     },
 };
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::{
     Resource as _, ResourceExt as _,
     api::{DeleteParams, ObjectMeta, PostParams},
@@ -44,6 +45,7 @@ pub(crate) struct Toolbox {
     pub(crate) spec: PodSpec,
     /// By default it has the steward's image of this release, even if the members are pinned to another.
     pub(crate) container: Container,
+    member_selectors: Vec<LabelSelector>,
 }
 
 impl Toolbox {
@@ -105,6 +107,8 @@ impl Toolbox {
         metadata.generate_name = Some(format!("{name}-toolbox-"));
         metadata.namespace = etcd.namespace();
         metadata.owner_references = etcd.owner_ref(&()).map(|owner| vec![owner]);
+        let spread = spec.topology_spread_constraints.as_deref().unwrap_or_default();
+        let member_selectors = companion::member_selectors(spec.affinity.as_ref(), spread);
         let spec = PodSpec {
             init_containers: Some(vec![install]),
             restart_policy: Some("Never".to_owned()),
@@ -115,10 +119,6 @@ impl Toolbox {
             }),
             topology_spread_constraints: None,
             host_aliases: None,
-            // Services and disruption budgets may select it by the members' labels. They ignore a pod that is never ready.
-            readiness_gates: Some(vec![PodReadinessGate {
-                condition_type: labels::readiness_gate::NEVER_READY.to_owned(),
-            }]),
             // With the members' priority it could preempt other pods.
             priority_class_name: None,
             ..spec
@@ -127,6 +127,7 @@ impl Toolbox {
             metadata,
             spec,
             container,
+            member_selectors,
         })
     }
 
@@ -181,8 +182,14 @@ impl Toolbox {
         for volume in volumes.iter_mut().filter(|volume| volume.ephemeral.is_some()) {
             (volume.ephemeral, volume.empty_dir) = (None, Some(EmptyDirVolumeSource::default()));
         }
+        let mut metadata = self.metadata.clone();
+        companion::set_apart(
+            metadata.labels.get_or_insert_default(),
+            &mut spec,
+            &self.member_selectors,
+        );
         Pod {
-            metadata: self.metadata.clone(),
+            metadata,
             spec: Some(spec),
             status: None,
         }

@@ -170,7 +170,7 @@ fn time_since_deletion(etcd: &Etcd) -> Duration {
 
 /// Writes the status. A failure is only logged: an Etcd whose status the API server refuses must be deletable too.
 async fn report(ctx: StepContext<'_>, etcd: &Etcd, outcome: &ReconcileOutcome, diagnosis: &Diagnosis) {
-    if let Err(error) = write_status(ctx, etcd, outcome, diagnosis, None, &[]).await {
+    if let Err(error) = write_status(ctx, etcd, outcome, diagnosis, None, None).await {
         warn!(error = error_chain(&error), "failed to report the deletion");
     }
 }

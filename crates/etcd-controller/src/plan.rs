@@ -219,7 +219,7 @@ fn plan_spec(
 }
 
 struct ChosenSetup {
-    /// Identifies the setup that the spec asks for, even if that was rolled back.
+    /// Identifies the setup that the spec asks for, even if that was rolled back or is withheld.
     setup_id: String,
     /// The image of etcd to plan for.
     etcd_image: String,
@@ -227,25 +227,36 @@ struct ChosenSetup {
 
 /// Returns the ID of the setup that the spec asks for, and the image of etcd to plan for.
 ///
-/// If that setup was rolled back, the image is the one that served before, so that the cluster isn't prepared for a
-/// version that it won't run.
+/// If that setup was rolled back or is withheld, the image is the one that served before, so that the cluster isn't
+/// prepared for a version that it won't run. Such an edit also keeps its ID across an update of Druid, which doesn't
+/// correct it.
 fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster) -> ChosenSetup {
     let settled = Layout::settled(cluster);
     let options = config::etcd(cluster, &settled, 0).as_object().cloned();
     let settings = Settings::new(options.unwrap_or_default(), cluster.steward.backup.clone());
     let id = hash(&(
         AppliedState::of(&stateful_set(cluster, &settled)).template_hash,
-        settings,
+        settings.identity(),
     ));
-    let rollback = seen
-        .config
-        .as_ref()
-        .and_then(LastServed::of)
-        .filter(|record| record.replaces(&id));
-    let served = rollback.and_then(|record| version::etcd_image(record.setup.template.spec.as_ref()?));
-    ChosenSetup {
-        setup_id: id,
-        etcd_image: served.unwrap_or(settled.etcd_image),
+    let has_same_edit = |record: &LastServed| {
+        seen.set.as_ref().is_some_and(|set| {
+            AppliedState::of(set).generation == seen.etcd.metadata.generation
+                && !record.precedes_update_of_druid(set)
+        })
+    };
+    let record = seen.config.as_ref().and_then(LastServed::of);
+    match record.filter(|record| record.stands_in() && (record.wanted_id == id || has_same_edit(record))) {
+        Some(record) => {
+            let served = record.setup.template.spec.as_ref().and_then(version::etcd_image);
+            ChosenSetup {
+                etcd_image: served.unwrap_or(settled.etcd_image),
+                setup_id: record.wanted_id,
+            }
+        }
+        None => ChosenSetup {
+            setup_id: id,
+            etcd_image: settled.etcd_image,
+        },
     }
 }
 

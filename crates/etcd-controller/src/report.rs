@@ -11,7 +11,7 @@ use api::{
     conditions::all_members_updated,
     etcd_version::MemberVersions,
     labels::annotation::OPERATION_RECONCILE,
-    v1alpha1::{Condition, Etcd, EtcdMember, IntendedMember},
+    v1alpha1::{Condition, Etcd, EtcdMember},
 };
 use jiff::Timestamp;
 use k8s_openapi::{api::apps::v1::StatefulSet, apimachinery::pkg::apis::meta::v1::Time};
@@ -99,6 +99,7 @@ pub(crate) async fn report(
             stage::description(etcd, &set, config.as_ref(), has_new_spec)
         };
         diagnosis.delay = diagnosis.delay.or_else(of_rollout);
+        diagnosis.faults.extend(done.rollout.fault.clone());
         let outcome = outcome(ctx, seen, &done, &diagnosis);
         if let Some((code, description)) = outcome.error() {
             report_error(ctx.operator, etcd, code, description).await;
@@ -106,7 +107,7 @@ pub(crate) async fn report(
         // An Etcd that was suspended from the start has nothing to report.
         let has_begun = observed_generation(etcd).is_some() || certificates.referenced.is_some();
         if has_begun || outcome != ReconcileOutcome::Skipped {
-            write_status(ctx, etcd, &outcome, &diagnosis, tls_status, &done.members).await?;
+            write_status(ctx, etcd, &outcome, &diagnosis, tls_status, Some(&done)).await?;
         }
         let is_applied = is_due && matches!(done.result, Ok(Progress::Done | Progress::NotRenewed { .. }));
         let mut recheck_request = None;
@@ -210,7 +211,7 @@ pub(crate) async fn write_status(
     outcome: &ReconcileOutcome,
     diagnosis: &Diagnosis,
     tls: Option<TlsStatus>,
-    intended: &[IntendedMember],
+    done: Option<&Executed>,
 ) -> Result<(), ReconcileError> {
     let reported_expiry = || etcd.status.as_ref()?.certificates_expire_at.clone();
     let tls = tls.unwrap_or_else(|| TlsStatus {
@@ -243,8 +244,14 @@ pub(crate) async fn write_status(
     );
     let conditions = tls.ready.into_iter().chain(policy_met);
     let mut status = status::status(etcd, members, outcome, diagnosis, target, conditions);
-    if !intended.is_empty() {
+    if let Some(intended) = done
+        .map(|done| &done.members)
+        .filter(|members| !members.is_empty())
+    {
         status["intendedMembers"] = json!(intended);
+    }
+    if let Some(rollback) = done.and_then(|done| done.rollout.rollback.as_ref()) {
+        status["rollback"] = json!(rollback);
     }
     if let Some(expiry) = tls.first_expiry {
         status["certificatesExpireAt"] = json!(expiry);

@@ -5,7 +5,7 @@
 
 mod member_urls;
 pub(crate) mod policy;
-mod quota;
+pub(crate) mod quota;
 mod restore_source;
 mod steward;
 mod store;

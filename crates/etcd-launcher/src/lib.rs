@@ -17,6 +17,7 @@ pub mod launcher;
 mod metrics;
 pub mod probes;
 mod reaper;
+pub mod rehearsal;
 mod watchdog;
 
 /// Ends the kubelet's part of the hosts file. The rest is the steward's.

@@ -17,7 +17,7 @@ mod store;
 use std::{collections::BTreeMap, time::Duration};
 
 use api::{
-    gardener, labels,
+    companion, gardener, labels,
     v1alpha1::{JobsSpec, ScratchVolumeSpec},
 };
 use k8s_openapi::{
@@ -36,7 +36,7 @@ pub use self::{
     command::Command,
     gate::JobError,
     placement::{leader_of, member_selectors, node_of_leader, place_at_local_store},
-    pods::{Blocked, STARTUP_TIME, is_ready, pods_of},
+    pods::{Blocked, STARTUP_TIME, pods_of},
     result::{JobResult, is_disrupted, is_running},
     runner::{JobRunner, JobState, Start},
     slots::{MAX_RUNNING_JOBS, QUEUE_POLL_INTERVAL},
@@ -82,7 +82,7 @@ pub struct StewardJob {
 
 impl StewardJob {
     /// `component` is a value of [`labels::component`].
-    pub fn build(self, name: &str, component: &str, owner: &impl Resource<DynamicType = ()>) -> Job {
+    pub fn build(mut self, name: &str, component: &str, owner: &impl Resource<DynamicType = ()>) -> Job {
         let mut own_labels = self.metadata.labels.clone();
         own_labels.extend(labels::of_component(
             &labels::value(&owner.name_any()),
@@ -94,7 +94,7 @@ impl StewardJob {
         pod_labels.extend(own_labels.clone());
         // Selectors that etcd-druid created would match the pod as a member.
         pod_labels.remove(labels::MANAGED_BY);
-        placement::avoid(&mut pod_labels, &self.avoided_selectors);
+        companion::set_apart(&mut pod_labels, &mut self.pod, &self.avoided_selectors);
         let mut pod_annotations = self.pod_annotations.clone();
         pod_annotations.extend(self.metadata.annotations.clone());
         Job {

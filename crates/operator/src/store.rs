@@ -197,7 +197,7 @@ impl StoreMounts {
             args: Some(args),
             volume_mounts: Some(self.mounts.clone()),
             resources: Some(resources),
-            ..restricted_container("change-backup-bucket-permissions", image, true)
+            ..restricted_container(api::names::CHOWN_CONTAINER, image, true)
         };
         let security = container.security_context.get_or_insert_default();
         security.run_as_user = Some(0);

@@ -2,8 +2,10 @@
 
 use std::convert::Infallible;
 
+use axum::response::IntoResponse as _;
 use kube::client::Body;
-use testkit::kube_objects::Request;
+use serde_json::json;
+use testkit::kube_objects::{PODS, Request};
 
 use crate::world::SharedWorld;
 
@@ -18,7 +20,20 @@ pub(crate) fn client(world: &SharedWorld, controller: &'static str) -> kube::Cli
             if !world.lock().admits(controller, &request) {
                 return std::future::pending().await;
             }
-            Ok::<_, Infallible>(request.answer(&mut world.lock().objects))
+            let mut world = world.lock();
+            let key = request.key();
+            let policy = world
+                .policy
+                .filter(|_| request.method == http::Method::POST && key.plural == PODS);
+            Ok::<_, Infallible>(
+                match policy.and_then(|policy| policy.refusal(key.name, &request.body)) {
+                    Some(message) => {
+                        let status = json!({"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": 403, "reason": "Forbidden", "message": message});
+                        (http::StatusCode::FORBIDDEN, status.to_string()).into_response()
+                    }
+                    None => request.answer(&mut world.objects),
+                },
+            )
         }
     });
     kube::Client::new(service, "default")

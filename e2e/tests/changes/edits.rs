@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 pub(crate) const MISSPELLED: &str = "misspelled";
 /// Stands for any option that passes Druid's checks, and that etcd refuses.
 pub(crate) const REFUSED_SNAPSHOT_COUNT: i64 = 13;
+/// The prefix of the second store. It is in another account, so that only new pods reach it, and keeps fewer snapshots.
+pub(crate) const OTHER_ACCOUNT: &str = "other-account";
 pub(crate) const MAX_MEMBERS: u32 = 5;
 
 /// The fields of the spec that edits change.
@@ -62,9 +64,10 @@ impl Spec {
         next
     }
 
-    /// Without mistakes, and without the version on which the members crash.
-    pub(crate) fn corrected(&self, crashing_version: Option<u32>) -> Self {
+    /// Without mistakes, the version on which the members crash, and the label that a policy refuses.
+    pub(crate) fn corrected(&self, crashing_version: Option<u32>, policy: Option<Policy>) -> Self {
         let mut next = self.clone();
+        next.label += u32::from(policy.is_some_and(|policy| policy.refused_label == self.label));
         next.repository = "etcd";
         if next.class == MISSPELLED {
             next.class = "new";
@@ -88,6 +91,10 @@ impl Spec {
             "etcd": {"image": self.image(), "snapshotCount": self.snapshot_count, "defragmentationSchedule": "0 0 1 1 *"},
             "backup": {"store": {"provider": "S3", "container": "backups", "prefix": self.prefix}},
         });
+        if self.prefix == OTHER_ACCOUNT {
+            spec["backup"]["store"]["secretRef"] = json!({"name": OTHER_ACCOUNT});
+            spec["backup"]["maxBackupsLimitBasedGC"] = json!(1);
+        }
         if self.has_jwt {
             spec["volumes"] = json!([{"name": "jwt", "secret": {"secretName": "jwt"}}]);
             spec["etcd"]["volumeMounts"] = json!([{"name": "jwt", "mountPath": "/mnt/jwt"}]);
@@ -98,9 +105,29 @@ impl Spec {
     }
 }
 
+/// An admission policy for pods. It demands the label `edit`, which each spec has, and refuses one of its values.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Policy {
+    pub(crate) refused_label: u32,
+}
+
+impl Policy {
+    /// The API server's message, if the policy refuses this pod.
+    pub(crate) fn refusal(self, name: &str, pod: &Value) -> Option<String> {
+        let label = pod["metadata"]["labels"]["edit"].as_str();
+        label.is_none_or(|label| label == self.refused_label.to_string()).then(|| {
+            format!(
+                "pods \"{name}\" is forbidden: ValidatingAdmissionPolicy 'labels' with binding 'labels' denied request: wrong label"
+            )
+        })
+    }
+}
+
 #[derive(Debug)]
 pub(crate) enum Step {
     Edit(Spec),
+    /// The pod of this ordinal is evicted, if the disruption budget allows that.
+    Evict(u32),
     /// The Secret of the volume `jwt` is created, if it was missing.
     CreateSecret,
     Snapshot,

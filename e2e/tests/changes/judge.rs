@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, bail, ensure};
 use api::{
     conditions::{all_members_ready, all_members_updated, ready},
-    labels::annotation::OPERATION,
+    labels::{POD_REVISION, annotation::OPERATION},
 };
 use jiff::SignedDuration;
 use serde_json::Value;
@@ -13,8 +13,8 @@ use service::clock;
 use testkit::kube_objects::{CLAIMS, PODS, is_terminating, items, text};
 
 use crate::{
-    edits::{MISSPELLED, REFUSED_SNAPSHOT_COUNT, Spec, Step},
-    kubernetes::{claim_name, member_name},
+    edits::{MISSPELLED, OTHER_ACCOUNT, REFUSED_SNAPSHOT_COUNT, Spec, Step},
+    kubernetes::{claim_name, member_name, ordinal},
     world::World,
 };
 
@@ -22,6 +22,8 @@ use crate::{
 const MAX_STOP_SECONDS: u32 = 11 * 60;
 /// How long a controller may take to notice a change. Its cache may lag.
 const MAX_NOTICE_SECONDS: u32 = 12;
+/// How long a member may take to serve in a pod whose setup works.
+const MAX_RESTART_SECONDS: u32 = 30;
 /// How long the announcement that a pod is replaced counts.
 const ANNOUNCEMENT_VALIDITY: SignedDuration = SignedDuration::from_mins(1);
 
@@ -36,10 +38,13 @@ pub(crate) enum Seen {
     SpareMember,
     Rewind,
     QuietChange,
+    EvictionWhileBlocked,
+    RefusedPod,
+    SecondStore,
 }
 
 impl Seen {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::AtSpec,
         Self::Refusal,
         Self::Rollback,
@@ -48,6 +53,9 @@ impl Seen {
         Self::SpareMember,
         Self::Rewind,
         Self::QuietChange,
+        Self::EvictionWhileBlocked,
+        Self::RefusedPod,
+        Self::SecondStore,
     ];
 }
 
@@ -73,6 +81,14 @@ pub(crate) struct Judge {
     served_prefixes: BTreeSet<&'static str>,
     /// Whether a member was held a second ago. Its etcd stops in this one, even if the hold has ended meanwhile.
     was_held: bool,
+    /// When a pod was last evicted.
+    evicted_at: Option<u32>,
+    /// Since when the status has said that the members keep their pods, with no step of the user since.
+    blocked_since: Option<u32>,
+    /// Whether an edit has met a cluster without a quorum since it was last healthy. Druid keeps no way back then.
+    may_lack_way_back: bool,
+    /// A member that was evicted while the edit was known to fail, and the second by which it has to serve again.
+    due: Option<(u32, u32)>,
     pub(crate) seen: BTreeSet<Seen>,
 }
 
@@ -83,6 +99,16 @@ impl Judge {
                 pod.mounts_key || !pod.files.options.needs_key,
                 "options don't fit their pod: member {ordinal}"
             );
+            let has_second_store = pod
+                .files
+                .store
+                .as_ref()
+                .is_some_and(|store| store.contains(OTHER_ACCOUNT));
+            ensure!(
+                has_second_store == pod.files.keeps_few,
+                "a store has the retention of another: member {ordinal}"
+            );
+            self.seen.extend(has_second_store.then_some(Seen::SecondStore));
         }
         for (ordinal, listed) in &world.members.listed {
             let claim = world.objects.get(CLAIMS, &claim_name(*ordinal));
@@ -105,12 +131,55 @@ impl Judge {
             self.served_prefixes.insert(spec.prefix);
         }
         self.check_tasks(world)?;
+        self.check_evictions(world)?;
         self.note(world);
         self.follow_service(world)
     }
 
     pub(crate) fn note_healthy(&mut self, spec: &Spec) {
         self.served_prefixes = [spec.prefix].into();
+        self.may_lack_way_back = false;
+    }
+
+    pub(crate) fn note_eviction(&mut self, world: &World, ordinal: u32) {
+        (self.evicted_at, self.may_warn) = (Some(world.second), true);
+        let is_known = self
+            .blocked_since
+            .is_some_and(|since| world.second - since > MAX_NOTICE_SECONDS);
+        if is_known
+            && !self.may_lack_way_back
+            && world.members.serves(ordinal)
+            && unfinished_task(world).is_none()
+        {
+            self.due = Some((ordinal, world.second + MAX_RESTART_SECONDS));
+            self.seen.insert(Seen::EvictionWhileBlocked);
+        }
+    }
+
+    /// An edit that has failed its preflight costs an evicted member nothing.
+    fn check_evictions(&mut self, world: &World) -> Result<()> {
+        let error = text(world.etcd(), "/status/lastErrors/0/description");
+        let is_blocked = error.contains("old pod") || error.starts_with("outdated pods stay");
+        let has_one_template = world.objects.all(PODS).filter_map(|pod| {
+            ordinal(text(pod, "/metadata/name")).map(|_| &pod["metadata"]["labels"][POD_REVISION])
+        });
+        let has_one_template = has_one_template
+            .map(Value::to_string)
+            .collect::<BTreeSet<_>>()
+            .len()
+            == 1;
+        self.blocked_since =
+            (is_blocked && has_one_template).then(|| self.blocked_since.unwrap_or(world.second));
+        if let Some((ordinal, _)) = self.due.take_if(|(_, due)| *due <= world.second) {
+            ensure!(
+                world.members.serves(ordinal)
+                    || self
+                        .evicted_at
+                        .is_some_and(|at| world.second - at < MAX_RESTART_SECONDS),
+                "an edit that has failed its preflight keeps a member down: member {ordinal}"
+            );
+        }
+        Ok(())
     }
 
     /// A spare member may stay for hours, so a task that can't work beside it has to say so, and end.
@@ -134,10 +203,8 @@ impl Judge {
     fn note(&mut self, world: &World) {
         let status = &world.etcd()["status"];
         let happenings = [
-            (
-                Seen::Rollback,
-                text(status, "/lastErrors/0/description").contains("rolled back"),
-            ),
+            (Seen::Rollback, status["rollback"]["state"] == "RolledBack"),
+            (Seen::RefusedPod, status["lastErrors"][0]["code"] == "PodRefused"),
             (Seen::SpareMember, has_spare(world)),
             (Seen::Rewind, world.members.rewound_by.is_some()),
         ];
@@ -162,8 +229,12 @@ impl Judge {
                 Service::Hibernating
             }
             Service::Up => {
+                // An eviction is the doing of others, and can race with a stop of Druid's.
+                let is_evicted = self
+                    .evicted_at
+                    .is_some_and(|at| world.second - at <= MAX_NOTICE_SECONDS);
                 ensure!(
-                    is_announced(world),
+                    is_evicted || is_announced(world),
                     "the quorum is lost without an announcement: {:?}",
                     members.listed
                 );
@@ -183,6 +254,10 @@ impl Judge {
     pub(crate) fn note_step(&mut self, world: &World, step: &Step) {
         self.had_fault |= world.members.without_store.is_some()
             || matches!(step, Step::Edit(spec) if has_mistake(world, spec));
+        if !matches!(step, Step::Evict(_)) {
+            (self.blocked_since, self.due) = (None, None);
+        }
+        self.may_lack_way_back |= matches!(step, Step::Edit(_)) && !world.members.has_quorum();
         // An edit during a stop may be its repair, so Druid gives it the whole limit.
         if let (Step::Edit(_), Service::Stopped(since)) = (step, &mut self.service) {
             *since = world.second;
@@ -192,7 +267,7 @@ impl Judge {
                 // The custodian can't tell why members stop whose hibernation was taken back in that very second.
                 Step::Edit(spec) => spec.replicas > 0 && is_held(world),
                 Step::Snapshot | Step::Rewind | Step::Lag { .. } => true,
-                Step::CreateSecret | Step::Kill { .. } => false,
+                Step::CreateSecret | Step::Kill { .. } | Step::Evict(_) => false,
             };
     }
 
@@ -336,6 +411,7 @@ fn has_mistake(world: &World, spec: &Spec) -> bool {
         || spec.snapshot_count == REFUSED_SNAPSHOT_COUNT
         || (spec.has_jwt && world.objects.get("secrets", "jwt").is_none())
         || members.crashing_version == Some(spec.version)
+        || world.policy.is_some_and(|policy| policy.refused_label == spec.label)
         // A hibernation and a change of version need a snapshot.
         || members.voters().all(|voter| members.without_store == Some(voter))
 }

@@ -5,7 +5,11 @@ use operator::apply::hash;
 use serde_json::{Value, json};
 use testkit::kube_objects::{CLAIMS, Key, Objects, PODS, is_terminating, items, now, text};
 
-use crate::{edits::MISSPELLED, members::Members, world::ETCD};
+use crate::{
+    edits::{MISSPELLED, Policy},
+    members::Members,
+    world::ETCD,
+};
 
 const SETS: &str = "statefulsets";
 
@@ -56,7 +60,34 @@ pub(crate) fn collect_garbage(objects: &mut Objects) {
     }
 }
 
-pub(crate) fn run_stateful_set(objects: &mut Objects) {
+/// Evicts a member's pod as the API server does: unless the disruption budget lacks another ready pod. Returns whether it did.
+pub(crate) fn evict(objects: &mut Objects, ordinal: u32) -> bool {
+    let name = member_name(ordinal);
+    let Some(pod) = objects.get(PODS, &name).filter(|pod| !is_terminating(pod)) else {
+        return false;
+    };
+    let ready = objects
+        .all(PODS)
+        .filter(|pod| !is_terminating(pod) && is_ready(pod));
+    let left = ready.count() - usize::from(is_ready(pod));
+    let budget = objects.get("poddisruptionbudgets", ETCD);
+    let is_allowed =
+        budget.is_none_or(|budget| budget["spec"]["minAvailable"].as_u64() <= left.try_into().ok());
+    if is_allowed {
+        objects.delete(Key::new(PODS, &name));
+    }
+    is_allowed
+}
+
+/// Publishes a Warning, unless one of this name exists.
+fn warn(objects: &mut Objects, name: &str, about: &Value, reason: &str, message: &str) {
+    if objects.get("events", name).is_none() {
+        let event = json!({"involvedObject": about, "type": "Warning", "reason": reason, "message": message, "count": 2, "lastTimestamp": now()});
+        objects.put("events", name, event);
+    }
+}
+
+pub(crate) fn run_stateful_set(objects: &mut Objects, policy: Option<Policy>) {
     let Some(set) = objects.get(SETS, ETCD).cloned() else {
         return;
     };
@@ -89,7 +120,21 @@ pub(crate) fn run_stateful_set(objects: &mut Objects) {
                     .as_array_mut()
                     .unwrap()
                     .push(json!({"name": ETCD, "persistentVolumeClaim": {"claimName": claim}}));
-                objects.put(PODS, &name, pod);
+                let event = format!("{name}-refused");
+                if let Some(refusal) = policy.and_then(|policy| policy.refusal(&name, &pod)) {
+                    let message = format!("create Pod {name} in StatefulSet {ETCD} failed error: {refusal}");
+                    warn(
+                        objects,
+                        &event,
+                        &json!({"uid": set["metadata"]["uid"]}),
+                        "FailedCreate",
+                        &message,
+                    );
+                } else {
+                    // The Event of the success would be the newer one.
+                    objects.remove(Key::new("events", &event));
+                    objects.put(PODS, &name, pod);
+                }
             }
             _ => {}
         }
@@ -112,6 +157,20 @@ pub(crate) fn run_stateful_set(objects: &mut Objects) {
 
 /// Binds and enlarges the claims, unless their class doesn't exist.
 pub(crate) fn provide_volumes(objects: &mut Objects) {
+    let unbound = objects
+        .all(CLAIMS)
+        .filter(|claim| claim["spec"]["storageClassName"] == MISSPELLED);
+    for claim in unbound.map(|claim| claim["metadata"].clone()).collect::<Vec<_>>() {
+        let about = json!({"kind": "PersistentVolumeClaim", "name": claim["name"]});
+        let message = format!("storageclass.storage.k8s.io \"{MISSPELLED}\" not found");
+        warn(
+            objects,
+            text(&claim, "/uid"),
+            &about,
+            "ProvisioningFailed",
+            &message,
+        );
+    }
     let claims = objects
         .all(CLAIMS)
         .filter(|claim| claim["spec"]["storageClassName"] != MISSPELLED);
@@ -190,12 +249,15 @@ pub(crate) fn run_kubelets(objects: &mut Objects, members: &Members) {
             schedule(objects, &name);
         }
         objects.set_status(PODS, &name, status);
-        if obstacle == Some(Obstacle::Secret) && objects.get("events", uid.as_str().unwrap()).is_none() {
-            let event = json!({
-                "involvedObject": {"uid": uid}, "type": "Warning", "reason": "FailedMount",
-                "message": "MountVolume.SetUp failed for volume \"jwt\" : secret \"jwt\" not found",
-            });
-            objects.put("events", uid.as_str().unwrap(), event);
+        if obstacle == Some(Obstacle::Secret) {
+            let message = "MountVolume.SetUp failed for volume \"jwt\" : secret \"jwt\" not found";
+            warn(
+                objects,
+                uid.as_str().unwrap(),
+                &json!({"uid": uid}),
+                "FailedMount",
+                message,
+            );
         }
     }
 }

@@ -15,8 +15,9 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use crate::{
     api_server,
-    edits::{Spec, Step},
+    edits::{OTHER_ACCOUNT, Policy, Spec, Step},
     judge::{Judge, Seen, is_healthy, unfinished_task},
+    kubernetes,
     stewards::{EARLIER_REVISION, REVISION},
     world::{ETCD, SharedWorld},
 };
@@ -36,6 +37,9 @@ const MAX_LEAP_SECONDS: u32 = 15;
 
 pub(crate) struct Life {
     rng: StdRng,
+    /// Chooses evictions, the policy and the second store, if the life has those. Apart from `rng`, so that a seed makes
+    /// the same edits with and without them.
+    disruptions: Option<StdRng>,
     world: SharedWorld,
     /// All that the Etcd has had, the current one last.
     specs: Vec<Spec>,
@@ -46,12 +50,13 @@ pub(crate) struct Life {
 }
 
 impl Life {
-    pub(crate) fn new(seed: u64, world: SharedWorld) -> Self {
+    pub(crate) fn new(seed: u64, is_disrupted: bool, world: SharedWorld) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         Self {
             specs: vec![Spec::random(&mut rng)],
             needs_requests: rng.random_bool(0.3),
             rng,
+            disruptions: is_disrupted.then(|| StdRng::seed_from_u64(!seed)),
             world,
             controllers: HashMap::new(),
             judge: Judge::default(),
@@ -60,19 +65,30 @@ impl Life {
 
     pub(crate) async fn live(mut self) -> Result<BTreeSet<Seen>> {
         self.create().await?;
-        let first = Step::Edit(self.specs[0].edited(&mut self.rng));
-        self.take(first);
+        let mut first = self.specs[0].edited(&mut self.rng);
+        if self.disrupts(0.3) {
+            first.prefix = OTHER_ACCOUNT;
+        }
+        self.take(Step::Edit(first));
         for _ in 0..self.rng.random_range(0..5) {
             // Most steps come in the middle of a change.
             for _ in 0..*[0, 1, 2, 3, 5, 8, 13, 21, 40].choose(&mut self.rng).unwrap() {
                 self.second().await?;
+                self.evict(0.04);
             }
             let step = Step::random(&self.specs, &mut self.rng);
             self.take(step);
         }
         self.settle().await?;
         self.judge.check_quiet(&self.world.lock())?;
-        let corrected = self.spec().corrected(self.world.lock().members.crashing_version);
+        if self.evict(0.7) {
+            self.settle().await?;
+        }
+        let corrected = {
+            let world = self.world.lock();
+            self.spec()
+                .corrected(world.members.crashing_version, world.policy)
+        };
         if corrected != *self.spec() {
             self.take(Step::Edit(corrected));
             self.settle().await?;
@@ -84,10 +100,28 @@ impl Life {
         self.specs.last().unwrap()
     }
 
+    fn disrupts(&mut self, probability: f64) -> bool {
+        self.disruptions
+            .as_mut()
+            .is_some_and(|rng| rng.random_bool(probability))
+    }
+
+    /// Perhaps tries to evict the pod of a member. Returns whether it has.
+    fn evict(&mut self, probability: f64) -> bool {
+        let pods = self.spec().replicas.max(1);
+        let rng = self.disruptions.as_mut();
+        let ordinal = rng.and_then(|rng| rng.random_bool(probability).then(|| rng.random_range(0..pods)));
+        ordinal
+            .inspect(|ordinal| self.take(Step::Evict(*ordinal)))
+            .is_some()
+    }
+
     /// Ends with a healthy cluster, and the faults of its surroundings.
     async fn create(&mut self) -> Result<()> {
         let etcd = json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "spec": self.spec().to_json()});
         self.world.lock().objects.put("etcds", ETCD, etcd);
+        let secret = json!({"apiVersion": "v1", "kind": "Secret"});
+        self.world.lock().objects.put("secrets", OTHER_ACCOUNT, secret);
         if self.spec().has_jwt || self.rng.random_bool(0.6) {
             self.take(Step::CreateSecret);
         }
@@ -105,10 +139,13 @@ impl Life {
         self.judge.note_healthy(self.specs.last().unwrap());
         let without_store = self.rng.random_bool(0.2).then(|| self.rng.random_range(0..3));
         let crashing_version = (self.spec().version == 5 && self.rng.random_bool(0.3)).then_some(6);
+        let refused_label = if self.disrupts(0.7) { 1 } else { 2 };
+        let policy = self.disrupts(0.5).then_some(Policy { refused_label });
         let mut world = self.world.lock();
+        world.policy = policy;
         (world.members.without_store, world.members.crashing_version) = (without_store, crashing_version);
         world.note(format_args!(
-            "healthy with {:?}, requests: {}, without store: {without_store:?}, crashing version: {crashing_version:?}",
+            "healthy with {:?}, requests: {}, without store: {without_store:?}, crashing version: {crashing_version:?}, {policy:?}",
             self.spec(),
             self.needs_requests
         ));
@@ -160,6 +197,11 @@ impl Life {
                     }
                 });
                 self.specs.push(spec);
+            }
+            Step::Evict(ordinal) => {
+                if kubernetes::evict(&mut world.objects, ordinal) {
+                    self.judge.note_eviction(&world, ordinal);
+                }
             }
             Step::CreateSecret => {
                 world
@@ -235,6 +277,10 @@ impl Life {
         loop {
             self.leap(last_step).await;
             self.second().await?;
+            // Not for ever, or the controllers would never rest.
+            if self.world.lock().second < last_step + 60 {
+                self.evict(0.01);
+            }
             let world = self.world.lock();
             let is_quiet = world.second >= world.written_at.max(last_step) + QUIET_SECONDS;
             let is_over = world.second > last_step + MAX_SECONDS;

@@ -38,8 +38,10 @@ fn each_change_ends_as_asked_or_is_refused() {
         setting("MODEL_LIVES", DEFAULT_LIVES).unwrap(),
         setting("MODEL_SEED", 1).unwrap(),
     );
+    // A life with an eviction isn't quiet, so every third one has no disruptions.
+    let disrupts = |seed: u64| !seed.is_multiple_of(3);
     let mut seen = BTreeMap::<Seen, u64>::new();
-    for event in check_all(first..first + lives, lives == 1) {
+    for event in check_all(first..first + lives, disrupts, lives == 1) {
         *seen.entry(event).or_default() += 1;
     }
     println!("{lives} lives without a violation: {seen:?}");
@@ -55,15 +57,15 @@ fn rare_lives_have_no_violation() {
         .lines()
         .filter(|line| !line.starts_with('#'));
     let seeds = seeds.flat_map(str::split_whitespace);
-    check_all(seeds.map(|seed| seed.parse().unwrap()), false);
+    check_all(seeds.map(|seed| seed.parse().unwrap()), |_| false, false);
 }
 
 /// Checks the lives on all cores, until one has a violation. Returns what each of them has seen.
-fn check_all(seeds: impl Iterator<Item = u64> + Send, prints: bool) -> Vec<Seen> {
+fn check_all(seeds: impl Iterator<Item = u64> + Send, disrupts: fn(u64) -> bool, prints: bool) -> Vec<Seen> {
     let (seeds, has_failed) = (Mutex::new(seeds), AtomicBool::new(false));
     let next = || seeds.lock().unwrap().next().filter(|_| !has_failed.load(Relaxed));
     let work = || {
-        let seen = iter::from_fn(next).map(|seed| check(seed, prints));
+        let seen = iter::from_fn(next).map(|seed| check(seed, disrupts(seed), prints));
         let seen: Result<Vec<_>, _> = seen.collect();
         seen.inspect_err(|_| has_failed.store(true, Relaxed)).unwrap()
     };
@@ -77,9 +79,9 @@ fn check_all(seeds: impl Iterator<Item = u64> + Send, prints: bool) -> Vec<Seen>
 
 /// A life with a violation is always printed, because a seed doesn't fix the order of requests within a second.
 #[expect(clippy::print_stdout, reason = "the life is the output of the test")]
-fn check(seed: u64, prints: bool) -> Result<BTreeSet<Seen>, String> {
+fn check(seed: u64, is_disrupted: bool, prints: bool) -> Result<BTreeSet<Seen>, String> {
     let world = SharedWorld::default();
-    let result = live(seed, &world);
+    let result = live(seed, is_disrupted, &world);
     if prints || result.is_err() {
         // In one piece, because other lives may print too.
         let trace = &world.lock().trace;
@@ -89,10 +91,10 @@ fn check(seed: u64, prints: bool) -> Result<BTreeSet<Seen>, String> {
 }
 
 /// Time only passes in this runtime while all of its tasks wait.
-fn live(seed: u64, world: &SharedWorld) -> anyhow::Result<BTreeSet<Seen>> {
+fn live(seed: u64, is_disrupted: bool, world: &SharedWorld) -> anyhow::Result<BTreeSet<Seen>> {
     let runtime = runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()?;
-    LocalSet::new().block_on(&runtime, Life::new(seed, world.clone()).live())
+    LocalSet::new().block_on(&runtime, Life::new(seed, is_disrupted, world.clone()).live())
 }

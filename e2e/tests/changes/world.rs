@@ -9,7 +9,7 @@ use std::{
 use serde_json::Value;
 use testkit::kube_objects::{Key, Objects, Request, text};
 
-use crate::{kubernetes, members::Members};
+use crate::{edits::Policy, kubernetes, members::Members};
 
 /// The name of the Etcd.
 pub(crate) const ETCD: &str = "main";
@@ -18,6 +18,7 @@ pub(crate) const ETCD: &str = "main";
 pub(crate) struct World {
     pub(crate) objects: Objects,
     pub(crate) members: Members,
+    pub(crate) policy: Option<Policy>,
     /// Seconds since the life has begun.
     pub(crate) second: u32,
     /// When a controller has last written.
@@ -84,7 +85,7 @@ impl World {
         kubernetes::run_kubelets(objects, members);
         kubernetes::collect_garbage(objects);
         kubernetes::provide_volumes(objects);
-        kubernetes::run_stateful_set(objects);
+        kubernetes::run_stateful_set(objects, self.policy);
     }
 
     /// Records a request. False if the controller is killed before it.

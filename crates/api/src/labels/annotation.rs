@@ -38,6 +38,9 @@ keys! {
     /// With any value: hibernation, a takeover and a change of etcd's minor version don't wait for a snapshot.
     SKIP_SNAPSHOT = "druid.gardener.cloud/skip-snapshot",
         on "Etcd", by [User], for [EtcdController];
+    /// With the Etcd's `metadata.generation`: the members get that spec without a preflight pod. It can still be rolled back.
+    SKIP_PREFLIGHT = "druid.gardener.cloud/skip-preflight",
+        on "Etcd", by [User], for [EtcdController];
     /// With `true`: the chart's admission policy accepts edits that replace the members' volumes, whoever makes them.
     REPLACE_VOLUMES = "druid.gardener.cloud/replace-volumes",
         on "Etcd", by [User], for [Chart];
@@ -119,6 +122,9 @@ keys! {
         on "StatefulSet", by [EtcdController], for [EtcdController];
     /// Only an update of Druid has changed the pod template, so the pods aren't replaced at once.
     UPDATE_PENDING = "druid.gardener.cloud/update-pending",
+        on "StatefulSet", by [EtcdController], for [EtcdController, Custodian];
+    /// The pod template is the one that has served, because that of the spec hasn't passed its preflight.
+    WITHHELD = "druid.gardener.cloud/withheld",
         on "StatefulSet", by [EtcdController], for [EtcdController, Custodian];
     /// The defaults that were chosen for the pods, as JSON.
     POD_DEFAULTS = "druid.gardener.cloud/pod-defaults",

@@ -9,6 +9,7 @@ mod edits;
 mod intended_members;
 mod maintenance;
 mod restore_from;
+mod rollback;
 mod rules;
 mod status;
 mod tasks;
@@ -41,6 +42,7 @@ use k8s_openapi::{
 use kube::{CustomResource, KubeSchema};
 pub use maintenance::{InvalidTime, MaintenanceSpec, TimeWindow};
 pub use restore_from::RestoreFromSpec;
+pub use rollback::{Rollback, RollbackState};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;

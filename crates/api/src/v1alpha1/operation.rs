@@ -87,6 +87,13 @@ pub struct LastError {
 impl LastError {
     /// The code of a rollout that can't go on, or was rolled back.
     pub const ROLLOUT_BLOCKED: &str = "RolloutBlocked";
+    /// The code of a rollout whose new pods the API server would refuse.
+    pub const POD_REFUSED: &str = "PodRefused";
+
+    /// Whether the error says why the members don't get the pods of the spec.
+    pub fn is_of_rollout(&self) -> bool {
+        [Self::ROLLOUT_BLOCKED, Self::POD_REFUSED].contains(&self.code.as_str())
+    }
 
     /// Whether the error says why a member doesn't serve, rather than why a spec isn't applied.
     pub fn is_member_fault(&self) -> bool {

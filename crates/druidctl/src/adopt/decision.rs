@@ -343,6 +343,10 @@ fn end_join(facts: &Facts) -> Next {
             "end the join, which replaces the new pods".to_owned(),
         );
     }
+    if let Some(rollback) = facts.etcd.rollback() {
+        let remedy = "Then run this command again.";
+        return Next::Blocked(vec![Reason::Pod.because(&rollback.message, remedy)]);
+    }
     if !is_settled(&facts.etcd) {
         return Next::Wait(activity(&facts.etcd));
     }

@@ -55,6 +55,7 @@ use crate::{
         context::StepContext,
         read::{caches::Caches, pods::list_pods, stateful_set::replicas},
         requests::patch,
+        setup::has_other_settings,
         write::{
             Child, apply_child, apply_secret, cached_child, existing_or_created, kind_and_name,
             mounts::refresh_mounts, refuse_foreign_stateful_set,
@@ -135,7 +136,8 @@ pub(crate) async fn objects(
     if let Some(id) = &layout.setup_id {
         Box::pin(setup::carry_over(ctx, etcd, &mut objects, id)).await?;
     }
-    let files_changed = applied_config.is_none_or(|applied| applied.data != objects.config_map.data);
+    let files_changed =
+        applied_config.is_none_or(|applied| has_other_settings(&applied, &objects.config_map));
     Ok(write(ctx, etcd, layout, &objects, files_changed).await?)
 }
 

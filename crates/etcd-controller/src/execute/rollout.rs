@@ -10,6 +10,7 @@
 //! - Pods are read from the API server. A cache might lack the last deletion, and a second member would be stopped.
 //! - An outdated pod is only deleted if its successor passes admission in a dry run, or lacks only the quota that the
 //!   old pod frees. Otherwise the member would stay down.
+//! - A template that has failed that dry run or its preflight isn't in the StatefulSet, if there is one that has served.
 //! - Only serving pods wait for the maintenance window and the rollout limit. The template may repair a broken pod.
 //!
 //! # Example
@@ -37,8 +38,8 @@ mod successor;
 use std::time::Duration;
 
 use api::{
-    Namespaced, names,
-    v1alpha1::{Etcd, RecoveryPhase},
+    AppliedState, Namespaced, names,
+    v1alpha1::{Etcd, RecoveryPhase, Rollback},
 };
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::{Resource as _, ResourceExt as _};
@@ -53,7 +54,7 @@ use self::{
     limit::RolloutLimit,
     lost_volumes::replace_lost_volume,
     member::{Health, Member, STUCK_AFTER, apply_live_view, observe},
-    obstacle::{Obstacle, Obstacles},
+    obstacle::{Obstacle, Obstacles, with_rollback},
     serving::Cluster,
 };
 use crate::{
@@ -108,6 +109,9 @@ enum Attempt {
 /// The result of [`Rollouts::proceed`].
 pub(crate) struct Rollout {
     pub(crate) blockage: Option<Blockage>,
+    /// A fault of the preflight pod that may still pass.
+    pub(crate) fault: Option<Blockage>,
+    pub(crate) rollback: Option<Rollback>,
     /// When to reconcile again, since the rollout may wait for something that no watch reports.
     pub(crate) next_step: Result<Option<Duration>, ReconcileError>,
 }
@@ -169,6 +173,7 @@ impl Rollouts {
             Err(error) => Some(Obstacle::failure("a lost volume isn't replaced", error)),
             Ok(_) => obstacle,
         };
+        let meanwhile = obstacle.as_ref().and_then(|obstacle| obstacle.meanwhile.clone());
         let blockage = self.obstacles.record(etcd, obstacle, began);
         let next_step = pod.and_then(|pause| {
             let pause = blockage.as_ref().map(|_| ASK_AGAIN_AFTER).or(pause);
@@ -178,12 +183,12 @@ impl Rollouts {
                 .chain(supervision.recheck_after)
                 .min())
         });
-        let blockage = supervision
-            .failure
-            .as_deref()
-            .map(obstacle::rolled_back)
-            .or(blockage);
-        Rollout { blockage, next_step }
+        Rollout {
+            fault: meanwhile.filter(|_| blockage.is_none()),
+            blockage: with_rollback(supervision.rollback.as_ref(), blockage),
+            rollback: supervision.rollback,
+            next_step,
+        }
     }
 
     /// Rolls a failed setup back and replaces broken pods, but leaves serving pods alone.
@@ -192,6 +197,7 @@ impl Rollouts {
     /// an earlier edit must not keep them down. During a recovery, a broken pod is replaced even without a rollback: it
     /// may have options that were corrected since, or an older etcd than the restored data.
     pub(crate) async fn only_roll_back(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
+        let mut rollback = rollback::known(ctx, etcd);
         let next_step = async {
             let recovery_starts_members = !is_suspended(etcd)
                 && etcd.recovery().is_some_and(|recovery| {
@@ -200,7 +206,8 @@ impl Rollouts {
             if !may_roll_out(etcd) && !recovery_starts_members {
                 return Ok(None);
             }
-            if rollback::supervise(ctx, etcd).await?.failure.is_none() && !recovery_starts_members {
+            rollback = rollback::supervise(ctx, etcd).await?.rollback;
+            if rollback.is_none() && !recovery_starts_members {
                 return Ok(None);
             }
             let replaces_serving = false;
@@ -213,6 +220,8 @@ impl Rollouts {
         };
         let next_step = next_step.await;
         Rollout {
+            blockage: with_rollback(rollback.as_ref(), None),
+            rollback,
             next_step,
             ..self.skip(ctx, etcd)
         }
@@ -222,10 +231,11 @@ impl Rollouts {
     pub(crate) fn skip(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
         free_slot_if_ready(ctx.caches, &self.limit, etcd);
         self.obstacles.forget(&etcd.uid().unwrap_or_default());
+        let rollback = rollback::known(ctx, etcd);
         Rollout {
-            blockage: rollback::known_failure(ctx, etcd)
-                .as_deref()
-                .map(obstacle::rolled_back),
+            blockage: with_rollback(rollback.as_ref(), None),
+            fault: None,
+            rollback,
             next_step: Ok(None),
         }
     }
@@ -264,19 +274,22 @@ async fn take_step(
         }
         return Ok(Attempt::Continue(None));
     };
-    let records = decoded(ctx.caches.members_of(etcd));
-    let mut members = observe(etcd, &set, &pods, &records, clock::now());
-    etcd_druid::add_roles(ctx.caches, etcd, &pods, &mut members);
-    offline_resize::mark_outdated(ctx.client(), etcd, &pods, &mut members).await?;
-    let is_rolled_back = rollback::known_failure(ctx, etcd).is_some();
-    for member in &mut members {
-        // After a rollback, the template is known to work, so a pod that crashes with the failed one is replaced at
-        // once.
-        if is_rolled_back && member.is_outdated && member.is_crashing && member.health == Health::Stuck {
-            member.health = Health::NotRunning;
-        }
-        member.is_outdated |= outdated_volumes::claim_of(member, outdated).is_some();
+    // A withheld setup is tried as if the StatefulSet had it, once no pod is left with it.
+    let withheld = rollback::withheld(ctx, etcd, &set).filter(|_| !has_outdated_pods(&set));
+    if withheld.is_some() && preflight::is_skipped(etcd) {
+        rollback::release(ctx, etcd).await?;
+        return Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)));
     }
+    let mut members = observe_members(ctx, etcd, &set, &pods).await?;
+    for member in &mut members {
+        member.is_outdated |= outdated_volumes::claim_of(member, outdated).is_some();
+        // A withheld setup repairs no broken pod, so the rollout waits for such a member.
+        member.is_outdated |= withheld.is_some() && member.health == Health::Serving;
+    }
+    let set = withheld
+        .as_ref()
+        .map(|setup| setup.in_place_of(&set))
+        .unwrap_or(set);
     let mut asked_steward = false;
     if matches!(next_step(&members), RolloutStep::ReplaceServing(_)) {
         if let Permission::Later(pause) = permission(limit, etcd, &set, &members, replaces_serving)? {
@@ -289,11 +302,26 @@ async fn take_step(
             ask_members(ctx.stewards, etcd, &pods, &mut members).await?;
         }
     }
-    let step = next_step(&members);
+    let step = match next_step(&members) {
+        RolloutStep::Done if withheld.is_some() => {
+            members.first().map_or(RolloutStep::Done, RolloutStep::WaitFor)
+        }
+        step => step,
+    };
+    let cluster = Cluster {
+        set: &set,
+        pods: &pods,
+        members: &members,
+        outdated,
+        withheld: withheld.as_deref(),
+    };
     if let RolloutStep::ReplaceBroken(member) | RolloutStep::ReplaceServing(member) = step
-        && let Some(pod) = pod_of(etcd, &pods, member.ordinal)
+        && let pod @ Some(_) = pod_of(etcd, &pods, member.ordinal)
         && let Some(refusal) = successor::refusal(ctx.client(), &set, pod, member.ordinal).await?
     {
+        if step == RolloutStep::ReplaceServing(member) {
+            cluster.withhold(ctx, etcd, member).await?;
+        }
         free_slot_if_ready(ctx.caches, limit, etcd);
         return Ok(Attempt::Blocked(Obstacle::refusal(&refusal), ASK_AGAIN_AFTER));
     }
@@ -317,38 +345,36 @@ async fn take_step(
             ))
         }
         RolloutStep::ReplaceBroken(member) => {
-            replace_broken(ctx, etcd, &pods, member).await?;
+            let why = why_broken(pod_of(etcd, &pods, member.ordinal), member);
+            replace(ctx.operator, etcd, &pods, member, &why).await?;
             Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)))
         }
         RolloutStep::ReplaceServing(member) => {
-            let cluster = Cluster {
-                set: &set,
-                pods: &pods,
-                members: &members,
-                outdated,
-            };
             serving::stop_when_safe(ctx, limit, etcd, cluster, member).await
         }
     }
 }
 
-/// Deletes the pod of a member that doesn't serve. If the setup can be rolled back, this starts the timeout for that.
-async fn replace_broken(
+/// The members with their health, and whether their pods are outdated.
+async fn observe_members(
     ctx: StepContext<'_>,
     etcd: &Etcd,
+    set: &StatefulSet,
     pods: &[Pod],
-    member: &Member,
-) -> Result<(), ReconcileError> {
-    if rollback::is_on_probation(ctx, etcd) {
-        match serving::record_stop(ctx, etcd, member).await {
-            // A missing EtcdMember may be the very reason why the pod is broken.
-            Err(error) if error.is_not_found() => {}
-            recorded => recorded?,
+) -> Result<Vec<Member>, ReconcileError> {
+    let records = decoded(ctx.caches.members_of(etcd));
+    let mut members = observe(etcd, set, pods, &records, clock::now());
+    etcd_druid::add_roles(ctx.caches, etcd, pods, &mut members);
+    offline_resize::mark_outdated(ctx.client(), etcd, pods, &mut members).await?;
+    // After a rollback, the template is known to work, so a pod that crashes with the failed one is replaced at once.
+    if rollback::known(ctx, etcd).is_some() {
+        for member in &mut members {
+            if member.is_outdated && member.is_crashing && member.health == Health::Stuck {
+                member.health = Health::NotRunning;
+            }
         }
     }
-    let why = why_broken(pod_of(etcd, pods, member.ordinal), member);
-    replace(ctx.operator, etcd, pods, member, &why).await?;
-    Ok(())
+    Ok(members)
 }
 
 /// Whether pods that serve may be replaced now. If so, this takes a slot in the rollout limit.
@@ -455,8 +481,9 @@ fn is_rolling(etcd: &Etcd, set: &StatefulSet, outdated: &Claims) -> bool {
         .status
         .as_ref()
         .is_some_and(|status| status.observed_generation >= set.metadata.generation);
-    let has_work =
-        has_outdated_pods(set) || (is_current && (offline_resize::is_due(etcd) || !outdated.is_empty()));
+    let has_other_work =
+        AppliedState::of(set).is_withheld || offline_resize::is_due(etcd) || !outdated.is_empty();
+    let has_work = has_outdated_pods(set) || (is_current && has_other_work);
     is_on_delete && set.metadata.deletion_timestamp.is_none() && has_work
 }
 

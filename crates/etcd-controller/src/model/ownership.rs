@@ -61,6 +61,21 @@ pub(crate) fn ownership<K: Resource<DynamicType = ()>>(
     }
 }
 
+/// Whether the Etcd controls the object, or will adopt it because it has no controller and is labeled as the Etcd's.
+pub(crate) fn is_child_of(object: &impl Resource, etcd: &Etcd) -> bool {
+    match controller_of(object) {
+        Some(controller) => Some(&controller.uid) == etcd.metadata.uid.as_ref(),
+        None => has_labels_of(object, etcd),
+    }
+}
+
+fn has_labels_of(object: &impl Resource, etcd: &Etcd) -> bool {
+    let wanted = labels::of_etcd(&etcd.name_any());
+    wanted
+        .iter()
+        .all(|(key, value)| object.labels().get(key) == Some(value))
+}
+
 /// A claim has the name of a member's claim, but the Etcd's StatefulSet hasn't created it.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -75,16 +90,12 @@ pub struct ForeignClaim {
 /// Checks that a claim is the Etcd's. Claims have no owner, but a StatefulSet labels those that it creates with its
 /// selector. Names prove nothing: `data-my-db-0` may belong to `db` or to `my-db`.
 pub(crate) fn check_claim(claim: &PersistentVolumeClaim, etcd: &Etcd) -> Result<(), ForeignClaim> {
-    let wanted = labels::of_etcd(&etcd.name_any());
-    if wanted
-        .iter()
-        .all(|(key, value)| claim.labels().get(key) == Some(value))
-    {
+    if has_labels_of(claim, etcd) {
         return Ok(());
     }
     Err(ForeignClaim {
         name: claim.name_any(),
-        labels: labels::selector(&wanted),
+        labels: labels::selector(&labels::of_etcd(&etcd.name_any())),
     })
 }
 

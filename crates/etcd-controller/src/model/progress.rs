@@ -16,6 +16,9 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 pub(crate) const FAULT_GRACE_PERIOD: Duration = Duration::from_secs(45);
 /// How long a pod may take to terminate or to start while nothing is known to be wrong with it.
 pub(crate) const START_GRACE_PERIOD: Duration = Duration::from_mins(5);
+/// How long a pod of a new setup may take to serve without a known fault. An autoscaler may add a node, a volume may be
+/// attached to another node, and etcd may open a large database.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The state of a change after this reconcile. It decides what the status says, when to reconcile again, and whether
 /// the rollout may replace pods.

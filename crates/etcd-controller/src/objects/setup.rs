@@ -16,6 +16,8 @@
 //! - While the Etcd hibernates, the ConfigMap has the setup that served last, for an edit that is made meanwhile.
 //! - A setup that was rolled back isn't applied again while the spec asks for the same one. Otherwise each reconcile
 //!   would take a member down again.
+//! - A setup that has failed its preflight is *withheld*: only the record has it, so a pod that Kubernetes creates again
+//!   gets the setup that has served.
 //!
 //! # Example
 //!
@@ -31,7 +33,7 @@ use api::{
     AppliedState,
     labels::annotation::LAST_SERVED,
     names::{INSTALL_CONTAINER, STEWARD_CONTAINER},
-    steward::POD_TEMPLATE_ENV,
+    steward::{POD_TEMPLATE_ENV, PROBATION_FILE},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -48,7 +50,10 @@ pub(crate) use self::{
     service::{Members, announced_restart},
 };
 use crate::{
-    model::{error::EncodeError, pending_update::has_outdated_pods},
+    model::{
+        error::EncodeError,
+        pending_update::{has_outdated_pods, is_marked},
+    },
     objects::read::{pods::container, stateful_set::replicas},
 };
 
@@ -60,17 +65,22 @@ pub(crate) struct Setup {
     /// The hash of the template as Druid has built it. Templates are compared by this, because the API server adds
     /// defaults.
     pub(crate) template_hash: Option<String>,
-    settings: Settings,
+    pub(crate) settings: Settings,
+    /// The [hash of the spec](AppliedState::spec_hash) that this setup fulfils. `None` if that isn't known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    spec_hash: Option<String>,
 }
 
 impl Setup {
     /// The setup that a new pod gets. `None` while the Etcd hibernates, because the ConfigMap has no members' files
     /// then.
-    fn of(config: &ConfigMap, set: &StatefulSet) -> Option<Self> {
+    pub(crate) fn of(config: &ConfigMap, set: &StatefulSet) -> Option<Self> {
+        let state = AppliedState::of(set);
         Some(Self {
             template: set.spec.as_ref()?.template.clone(),
-            template_hash: AppliedState::of(set).template_hash,
+            template_hash: state.template_hash,
             settings: Settings::read(config, template_id(set))?,
+            spec_hash: state.spec_hash.filter(|_| state.awaited_etcd_image.is_none()),
         })
     }
 
@@ -94,13 +104,25 @@ impl Setup {
             .as_deref()
     }
 
-    /// Gives the StatefulSet this template. A member is down, so the rollback doesn't wait for a maintenance window.
-    fn restore_template(&self, set: &mut StatefulSet) {
+    /// A copy of the StatefulSet with this template.
+    pub(crate) fn in_place_of(&self, set: &StatefulSet) -> StatefulSet {
+        let mut set = set.clone();
         set.spec.get_or_insert_default().template = self.template.clone();
-        AppliedState::edit(set, |state| {
+        AppliedState::edit(&mut set, |state| {
             state.template_hash.clone_from(&self.template_hash);
-            state.update_pending = false;
+            state.is_withheld = false;
         });
+        set
+    }
+
+    /// Gives these settings to the pods of this template, before the `applied` StatefulSet gets it.
+    pub(crate) fn add_settings(
+        &self,
+        config: &mut ConfigMap,
+        applied: &StatefulSet,
+    ) -> Result<(), EncodeError> {
+        let (existing, next) = (SettingsByTemplate::read(config), self.in_place_of(applied));
+        distribute(existing, Some(applied), template_id(&next), self.settings.clone()).write(config)
     }
 }
 
@@ -110,12 +132,15 @@ impl Setup {
 pub(crate) struct LastServed {
     pub(crate) setup: Setup,
     /// Identifies the setup that the spec asks for.
-    wanted_id: String,
+    pub(crate) wanted_id: String,
     /// When the members were last given another setup.
     pub(crate) changed_at: Timestamp,
     /// Why the wanted setup was rolled back; `None` unless it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<String>,
+    /// The wanted setup, from a failure of its preflight until that has passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) withheld: Option<Box<Setup>>,
 }
 
 impl LastServed {
@@ -125,6 +150,7 @@ impl LastServed {
             wanted_id: wanted_id.to_owned(),
             changed_at,
             failure: None,
+            withheld: None,
         }
     }
 
@@ -132,16 +158,39 @@ impl LastServed {
         serde_json::from_str(config.annotations().get(LAST_SERVED)?).ok()
     }
 
-    /// Whether the setup with the ID `wanted_id` was rolled back, so that the recorded one is applied instead.
-    pub(crate) fn replaces(&self, wanted_id: &str) -> bool {
-        self.failure.is_some() && self.wanted_id == wanted_id
+    /// Whether the recorded setup is applied in place of the wanted one, which was rolled back or is withheld. Otherwise
+    /// the wanted setup is on probation.
+    pub(crate) fn stands_in(&self) -> bool {
+        self.failure.is_some() || self.withheld.is_some()
     }
 
-    fn write(record: Option<&Self>, config: &mut ConfigMap) {
+    /// Whether the applied spec is the one that the recorded setup fulfils, so that only Druid has changed since.
+    pub(crate) fn precedes_update_of_druid(&self, applied: &StatefulSet) -> bool {
+        self.setup.spec_hash.is_some() && self.setup.spec_hash == AppliedState::of(applied).spec_hash
+    }
+
+    /// A copy of the StatefulSet with the recorded template. A member is down after a failure, so that rollback doesn't
+    /// wait for a maintenance window.
+    pub(crate) fn restore_template(&self, set: &StatefulSet) -> StatefulSet {
+        let mut set = self.setup.in_place_of(set);
+        AppliedState::edit(&mut set, |state| {
+            state.is_withheld = self.withheld.is_some();
+            state.update_pending &= state.is_withheld;
+        });
+        set
+    }
+
+    /// Puts the record into the ConfigMap, and tells the stewards whether their setup is on probation.
+    pub(crate) fn write(record: Option<&Self>, config: &mut ConfigMap) {
         let annotations = config.annotations_mut();
         match record {
             Some(record) => annotations.insert(LAST_SERVED.to_owned(), json!(record).to_string()),
             None => annotations.remove(LAST_SERVED),
+        };
+        let files = config.data.get_or_insert_default();
+        match record.filter(|record| !record.stands_in()) {
+            Some(_) => files.insert(PROBATION_FILE.to_owned(), String::new()),
+            None => files.remove(PROBATION_FILE),
         };
     }
 }
@@ -231,14 +280,26 @@ pub(crate) fn carry_over(
     applied: &Applied<'_>,
     now: Timestamp,
 ) -> Result<(), EncodeError> {
-    let (record, wanted) = (LastServed::of(applied.config), Setup::of(config, set));
-    // The spec still asks for the setup that was rolled back, so the recorded one stays.
-    if let Some(rollback) = record.as_ref().filter(|record| record.replaces(wanted_id)) {
-        if wanted.is_some() {
-            rollback.setup.restore_template(set);
-            applied.add_settings(config, set, rollback.setup.settings.clone())?;
+    let (mut record, wanted) = (LastServed::of(applied.config), Setup::of(config, set));
+    if let (Some(record), Some(wanted)) = (&mut record, &wanted) {
+        let withheld = record.withheld.as_deref_mut();
+        for setup in withheld.into_iter().chain([&mut record.setup]) {
+            setup.settings.follow_policy(&wanted.settings);
         }
-        LastServed::write(Some(rollback), config);
+    }
+    // The spec still asks for the setup that was rolled back or is withheld, so the recorded one stays.
+    if let Some(record) = record
+        .as_ref()
+        .filter(|record| record.stands_in() && record.wanted_id == wanted_id)
+    {
+        if wanted.is_some() {
+            *set = record.restore_template(set);
+            // The built template differs from the applied one, which made it look like an update of Druid.
+            let was_pending = applied.set.is_some_and(is_marked);
+            AppliedState::edit(set, |state| state.update_pending &= was_pending);
+            applied.add_settings(config, set, record.setup.settings.clone())?;
+        }
+        LastServed::write(Some(record), config);
         return Ok(());
     }
 
@@ -280,20 +341,6 @@ pub(crate) fn carry_over(
     Ok(())
 }
 
-/// Puts the setup of `record` back into the applied objects. Idempotent.
-pub(crate) fn roll_back(
-    config: &mut ConfigMap,
-    set: &mut StatefulSet,
-    record: &LastServed,
-) -> Result<(), EncodeError> {
-    let failed = set.clone();
-    record.setup.restore_template(set);
-    let (existing, settings) = (SettingsByTemplate::read(config), record.setup.settings.clone());
-    distribute(existing, Some(&failed), template_id(set), settings).write(config)?;
-    LastServed::write(Some(record), config);
-    Ok(())
-}
-
 /// Makes the applied settings the common ones, and drops the files of earlier templates. The record is replaced by
 /// `kept`. Call this only when all members serve with the applied setup.
 pub(crate) fn forget_earlier(
@@ -306,6 +353,15 @@ pub(crate) fn forget_earlier(
     }
     LastServed::write(kept, config);
     Ok(())
+}
+
+/// Whether two versions of the ConfigMap differ in what pods have to get at once.
+pub(crate) fn has_other_settings(one: &ConfigMap, other: &ConfigMap) -> bool {
+    let [one, other] = [one, other].map(|config| {
+        let files = config.data.iter().flatten();
+        files.filter(|(name, _)| *name != PROBATION_FILE)
+    });
+    one.ne(other)
 }
 
 /// Whether the ConfigMap has anything for [`forget_earlier`].

@@ -36,6 +36,8 @@ pub(crate) const STATUS_FIELDS: &[&str] = &[
     "etcd",
     "memberRefs",
     "intendedMembers",
+    "awakeReplicas",
+    "rollback",
     "lastOperation",
     "lastErrors",
     "targetVersion",
@@ -237,6 +239,10 @@ pub(crate) fn status(
     // The API server refuses null here.
     if let Some(generation) = generation {
         status["observedGeneration"] = json!(generation);
+    }
+    let awake = Some(etcd.spec.replicas).filter(|replicas| *replicas > 0);
+    if let Some(replicas) = awake.or(previous.awake_replicas) {
+        status["awakeReplicas"] = json!(replicas);
     }
     if let Some(target) = target {
         status["targetVersion"] = json!(target.to_string());

@@ -1,6 +1,8 @@
 //! Checks that the databases fit a lower quota. If one didn't, etcd would refuse all writes as soon as it has that
 //! quota.
 
+use std::sync::Arc;
+
 use api::{quantity, v1alpha1::EtcdMember};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
@@ -18,12 +20,18 @@ pub(super) fn check_change(referenced: &Referenced, wanted: u64) -> Result<(), V
         let applied = referenced.applied_config.as_ref().and_then(applied_quota);
         applied.is_some_and(|applied| wanted < applied)
     };
-    let sizes = referenced.formed_members.iter().filter_map(|member| {
+    check_fit(&referenced.formed_members, wanted)
+        .or_else(|error| if is_lowered() { Err(error) } else { Ok(()) })
+}
+
+/// Checks that each member's database is smaller than the quota.
+pub(crate) fn check_fit(members: &[Arc<EtcdMember>], quota: u64) -> Result<(), ValidateError> {
+    let sizes = members.iter().filter_map(|member| {
         let size = quantity::bytes(member.status.as_ref()?.db_size.as_ref()?).ok()?;
         Some((size, member))
     });
     match sizes.max_by_key(|(size, _)| *size) {
-        Some((size, member)) if size >= wanted && is_lowered() => Err(too_low(member, size, wanted)),
+        Some((size, member)) if size >= quota => Err(too_low(member, size, quota)),
         _ => Ok(()),
     }
 }
@@ -45,8 +53,6 @@ fn applied_quota(config: &ConfigMap) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use serde_json::json;
 
     use super::*;

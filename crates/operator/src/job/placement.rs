@@ -1,9 +1,7 @@
 //! Where the pod of a Job runs: unhindered by the scheduling rules of members, and beside the folder of a Local store.
 
-use std::collections::BTreeMap;
-
 use api::{
-    Namespaced, labels, names,
+    Namespaced, companion, names,
     v1alpha1::{Etcd, MemberRole, MemberStatus, StoreProvider},
 };
 use k8s_openapi::{
@@ -12,56 +10,16 @@ use k8s_openapi::{
     },
     apimachinery::pkg::apis::meta::v1::LabelSelector,
 };
-use kube::{
-    Api, Client, ResourceExt as _,
-    core::{Selector, SelectorExt as _},
-};
+use kube::{Api, Client, ResourceExt as _};
 
 use crate::request::{RequestError, request_error};
 
-/// The selectors by which members must keep apart. The scheduler applies anti-affinity both ways, so a pod that matches can't
-/// run beside a member, and keeps members off its own node. In a topology spread, it would count as a member.
+/// The [selectors](companion::member_selectors) by which the members of this Etcd keep apart.
 pub fn member_selectors(etcd: &Etcd) -> Vec<LabelSelector> {
-    let Some(constraints) = &etcd.spec.scheduling_constraints else {
-        return Vec::new();
-    };
-    let apart = constraints.affinity.iter().filter_map(|affinity| {
-        let anti_affinity = affinity.pod_anti_affinity.as_ref()?;
-        anti_affinity
-            .required_during_scheduling_ignored_during_execution
-            .as_ref()
-    });
-    let apart = apart.flatten().filter_map(|term| term.label_selector.clone());
-    let spread = constraints.topology_spread_constraints.iter();
-    let spread = spread.filter(|spread| spread.when_unsatisfiable == "DoNotSchedule");
-    apart
-        .chain(spread.filter_map(|spread| spread.label_selector.clone()))
-        .collect()
-}
-
-/// Removes one label for each selector that matches. Network policies and cloud identities may depend on the user's labels,
-/// so Druid's own goes first.
-pub(super) fn avoid(pod_labels: &mut BTreeMap<String, String>, selectors: &[LabelSelector]) {
-    for selector in selectors
-        .iter()
-        .filter_map(|selector| Selector::try_from(selector.clone()).ok())
-    {
-        if !selector.matches(pod_labels) {
-            continue;
-        }
-        let keys = [labels::PART_OF]
-            .into_iter()
-            .chain(pod_labels.keys().map(String::as_str));
-        let without = |key: &str| {
-            let mut rest = pod_labels.clone();
-            rest.remove(key);
-            rest
-        };
-        let rest = keys.map(without).find(|rest| !selector.matches(rest));
-        if let Some(rest) = rest {
-            *pod_labels = rest;
-        }
-    }
+    let rules = etcd.spec.scheduling_constraints.as_ref();
+    rules.map_or_else(Vec::new, |rules| {
+        companion::member_selectors(rules.affinity.as_ref(), &rules.topology_spread_constraints)
+    })
 }
 
 /// Name of the member that leads and serves. Its steward writes the backups.
@@ -142,45 +100,5 @@ fn only_node(node: String) -> Affinity {
             ..NodeAffinity::default()
         }),
         ..Affinity::default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_pod_loses_only_the_label_that_makes_it_a_member() {
-        let all = json!({labels::PART_OF: "main", "app": "etcd", "team": "x"});
-        let all: BTreeMap<String, String> = serde_json::from_value(all).unwrap();
-        for (selector, lost) in [
-            (json!({"matchLabels": {"app": "etcd"}}), "app"),
-            (
-                json!({"matchLabels": {"app": "etcd", labels::PART_OF: "main"}}),
-                labels::PART_OF,
-            ),
-            (
-                json!({"matchExpressions": [{"key": "team", "operator": "Exists"}]}),
-                "team",
-            ),
-            (json!({"matchLabels": {"app": "etcd", "team": "y"}}), ""),
-        ] {
-            let rules = json!([{
-                "labelSelector": selector, "topologyKey": "zone", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule",
-            }]);
-            for constraints in [
-                json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": rules}}}),
-                json!({"topologySpreadConstraints": rules}),
-            ] {
-                let spec = json!({"replicas": 3, "schedulingConstraints": constraints});
-                let etcd = Etcd::new("main", serde_json::from_value(spec).unwrap());
-                let (mut found, mut expected) = (all.clone(), all.clone());
-                avoid(&mut found, &member_selectors(&etcd));
-                expected.remove(lost);
-                assert_eq!(found, expected, "{constraints}");
-            }
-        }
     }
 }

@@ -23,9 +23,9 @@ pub struct Blocked {
     pub message: String,
 }
 
-/// Whether a pod of the Job runs.
-pub fn is_ready(job: &Job) -> bool {
-    job.status.as_ref().and_then(|status| status.ready) > Some(0)
+/// The pod of a Job is never ready, so the Job's status doesn't tell this.
+pub(super) fn has_started(pod: &Pod) -> bool {
+    pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Running")
 }
 
 pub(super) fn is_pod_of(pod: &Pod, job: &Job) -> bool {

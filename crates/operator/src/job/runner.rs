@@ -36,7 +36,7 @@ use super::{
     command::Command,
     gate::{JobError, admit},
     placement::place_at_local_store,
-    pods::{Blocked, blocked, is_pod_of, is_ready, pods_of},
+    pods::{Blocked, blocked, has_started, is_pod_of, pods_of},
     result::{JobResult, deciding_pod, is_running, pod_template},
     slots::JobSlots,
     stop::{stop, stop_sidecars},
@@ -183,11 +183,6 @@ impl JobRunner {
     /// Finds out how far a Job is. Stops the injected sidecars of a pod that has failed, so that the Job goes on.
     pub async fn observe(&self, job: &Job) -> Result<JobState, RequestError> {
         let (client, now) = (&self.context.client, clock::now());
-        let is_retry = job.status.as_ref().and_then(|status| status.failed) > Some(0);
-        // A first attempt whose pod is ready needs no request for the pods.
-        if is_running(job) && is_ready(job) && !is_retry {
-            return Ok(JobState::Running);
-        }
         let mut pods = pods_of(client, job).await?;
         // The pod may have been deleted when the Job ended, and only the pod says why it has failed.
         if pods.is_empty() && !is_running(job) {
@@ -237,7 +232,7 @@ impl JobState {
             Self::Ended(result)
         } else if let Some(result) = pod.and_then(|pod| JobResult::of_pod(pod, pod_template(job)?, now)) {
             Self::PodFailed(result)
-        } else if is_ready(job) {
+        } else if pod.is_some_and(has_started) {
             Self::Running
         } else {
             Self::Starting

@@ -37,6 +37,8 @@ pub(crate) struct Files {
     pub(crate) options: Options,
     pub(crate) members: usize,
     pub(crate) store: Option<String>,
+    /// Whether the retention is that of the second store.
+    pub(crate) keeps_few: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -110,6 +112,7 @@ impl Pod {
                 needs_key: etcd.contains_key("auth-token"),
             },
             members: steward.cluster.members.len(),
+            keeps_few: steward.backup.max_backups_limit_based_gc.is_some(),
             store: steward
                 .backup
                 .store

@@ -10,7 +10,7 @@ use serde_with::skip_serializing_none;
 
 use super::{
     AutomaticDefragmentation, BootstrapWithExistingClusterStatus, IntendedMember, KnownRevision,
-    MAX_TASK_INTENTS, PodAddress, Recovery, TaskIntent,
+    MAX_TASK_INTENTS, PodAddress, Recovery, Rollback, TaskIntent,
 };
 use crate::{
     open_enum::open_enum,
@@ -65,6 +65,10 @@ pub struct EtcdStatus {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub intended_members: Vec<IntendedMember>,
+    /// The last `spec.replicas` other than 0, with which `druidctl wake` ends a hibernation.
+    pub awake_replicas: Option<i32>,
+    /// Set while the members don't have the spec because one of them has failed with it, or while they should go back and can't.
+    pub rollback: Option<Rollback>,
     /// The EtcdMember objects of this Etcd, in the same namespace.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(

@@ -11,11 +11,11 @@ use api::{
 };
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use kube::{Resource, ResourceExt as _, api::ObjectMeta};
-use operator::{RequestError, apply::Change, cache::decoded, children::is_controlled_by};
+use operator::{RequestError, apply::Change, cache::decoded};
 use service::clock;
 
 use crate::{
-    model::{compat, error::ReconcileError},
+    model::{compat, error::ReconcileError, ownership::is_child_of},
     objects::{
         build::Objects,
         context::StepContext,
@@ -103,8 +103,8 @@ pub(crate) async fn read(
     let config: Option<ConfigMap> = get(ctx.client(), etcd, &names::config_map(&etcd.name_any())).await?;
     let set: Option<StatefulSet> = get(ctx.client(), etcd, &names::stateful_set(&etcd.name_any())).await?;
     Ok((
-        config.filter(|config| is_controlled_by(config, etcd)),
-        set.filter(|set| is_controlled_by(set, etcd)),
+        config.filter(|config| is_child_of(config, etcd)),
+        set.filter(|set| is_child_of(set, etcd)),
     ))
 }
 
@@ -116,7 +116,7 @@ pub(crate) async fn rewrite_config(
     config: ConfigMap,
 ) -> Result<(), ReconcileError> {
     if config != *before {
-        let has_other_files = config.data != before.data;
+        let has_other_files = setup::has_other_settings(&config, before);
         rewrite(ctx, config).await?;
         if has_other_files {
             refresh_mounts(ctx.client(), etcd, .., Change::Updated).await;

@@ -15,23 +15,31 @@
 
 use std::time::Duration;
 
-use api::v1alpha1::{Etcd, LastError};
+use api::{
+    Namespaced as _,
+    conditions::member_fault::UNSCHEDULABLE,
+    labels::annotation::SKIP_PREFLIGHT,
+    v1alpha1::{Etcd, LastError, Rollback},
+};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use service::{Reason as _, error_chain};
 use tokio::time::Instant;
 
-use super::member::{Health, Member};
+use super::{
+    member::{Health, Member},
+    preflight::Verdict,
+};
 use crate::{
     model::{
         error::ReconcileError,
         per_etcd::PerEtcd,
-        progress::{Blockage, FAULT_GRACE_PERIOD, Progress, START_GRACE_PERIOD},
+        progress::{Blockage, FAULT_GRACE_PERIOD, Progress, START_GRACE_PERIOD, STOP_TIMEOUT},
     },
     objects::read::pods::{is_ready, pod_condition, waiting_reason},
 };
 
-pub(crate) const POD_REFUSED: &str = "PodRefused";
+pub(crate) const POD_REFUSED: &str = LastError::POD_REFUSED;
 pub(crate) const ROLLOUT_BLOCKED: &str = LastError::ROLLOUT_BLOCKED;
 
 /// What keeps a rollout from its next step.
@@ -41,6 +49,8 @@ pub(super) struct Obstacle {
     /// How long the obstacle may last before it is reported.
     grace_period: Duration,
     blockage: Blockage,
+    /// The fault to report during the grace period, as it would be for a member.
+    pub(super) meanwhile: Option<Blockage>,
 }
 
 impl Obstacle {
@@ -50,6 +60,7 @@ impl Obstacle {
             key,
             grace_period,
             blockage,
+            meanwhile: None,
         }
     }
 
@@ -79,15 +90,29 @@ impl Obstacle {
         Self::new(POD_REFUSED.to_owned(), Duration::ZERO, POD_REFUSED, description)
     }
 
-    /// The preflight pod has this `fault`, or hasn't ended yet. `consequence` says what isn't replaced because of that.
-    pub(super) fn preflight(consequence: &str, fault: Option<&str>) -> Self {
-        let cause = fault.unwrap_or("the preflight pod hasn't ended: see its Events");
-        Self::new(
-            "preflight".to_owned(),
-            fault.map_or(START_GRACE_PERIOD, |_| Duration::ZERO),
-            ROLLOUT_BLOCKED,
-            format!("{consequence}, because {cause}"),
-        )
+    /// The preflight pod hasn't passed. `consequence` says what isn't replaced because of that. A pod without a lasting
+    /// fault gets as long as a member's would.
+    pub(super) fn preflight(etcd: &Etcd, consequence: &str, verdict: &Verdict) -> Self {
+        let (cause, grace_period) = match verdict {
+            Verdict::Failed(fault) | Verdict::Refused(fault) => (fault.as_str(), Duration::ZERO),
+            Verdict::Unschedulable(fault) => (fault.as_str(), STOP_TIMEOUT),
+            Verdict::Pending | Verdict::Clear => {
+                ("the preflight pod hasn't ended: see its Events", STOP_TIMEOUT)
+            }
+        };
+        let description = format!(
+            "{consequence}, because {cause}. To go on untried, run `kubectl -n {} annotate --overwrite etcd {} {SKIP_PREFLIGHT}={}`",
+            etcd.namespace_any(),
+            etcd.name_any(),
+            etcd.metadata.generation.unwrap_or_default()
+        );
+        Self {
+            meanwhile: matches!(verdict, Verdict::Unschedulable(_)).then(|| Blockage {
+                code: UNSCHEDULABLE,
+                description: description.clone(),
+            }),
+            ..Self::new("preflight".to_owned(), grace_period, ROLLOUT_BLOCKED, description)
+        }
     }
 
     /// The template's version of etcd can't read the members' data yet. `progress` is how far etcd has converted it.
@@ -131,14 +156,18 @@ impl Obstacle {
     }
 }
 
-/// A rollback is reported at once, and for as long as it lasts.
-pub(super) fn rolled_back(cause: &str) -> Blockage {
-    Blockage {
+/// A rollback is reported at once, and for as long as it lasts. It hides no `other` blockage, which may be what delays it.
+pub(super) fn with_rollback(rollback: Option<&Rollback>, other: Option<Blockage>) -> Option<Blockage> {
+    let Some(Rollback { message, .. }) = rollback else {
+        return other;
+    };
+    Some(Blockage {
         code: ROLLOUT_BLOCKED,
-        description: format!(
-            "the change is rolled back, because {cause}. Correct the spec, or remove the cause and run `druidctl restart` to try again"
+        description: other.map_or_else(
+            || message.clone(),
+            |other| format!("{message}. Besides, {}", other.description),
         ),
-    }
+    })
 }
 
 /// The reason that the scheduler or the kubelet gives for a pod that doesn't run.
@@ -166,6 +195,7 @@ impl Obstacles {
             key,
             grace_period,
             blockage,
+            ..
         }) = obstacle
         else {
             self.0.set(&uid, None);

@@ -1,13 +1,11 @@
 //! Members whose volumes are to be replaced take their turns in a rollout, like those with outdated pods. The rollout
 //! only chooses the member and marks its claim. `plan/replacement.rs` continues from that mark.
 
-use api::labels;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{EphemeralVolumeSource, PersistentVolumeClaim, PersistentVolumeClaimTemplate, Pod, Volume},
 };
 use kube::ResourceExt as _;
-use operator::apply::hash;
 
 use super::member::{Health, Member};
 use crate::objects::read::claims::Claims;
@@ -40,9 +38,5 @@ pub(super) fn with_new_volumes(mut pod: Pod, set: &StatefulSet) -> Pod {
             ..Volume::default()
         });
     }
-    // The revision label tells whether a preflight pod is current. The StatefulSet's own revision doesn't cover its
-    // claim templates, so a hash takes its place.
-    let revision = hash(&pod.spec);
-    pod.labels_mut().insert(labels::POD_REVISION.to_owned(), revision);
     pod
 }

@@ -1,4 +1,5 @@
 //! Supervises a new [setup](crate::objects::setup) until all members serve with it, and rolls it back if one fails.
+//! Also withholds a setup while it doesn't pass its preflight.
 //!
 //! This needs only the applied objects, so it goes on while the spec is invalid, or waits for a request. See
 //! docs/design/0054-one-setup.md.
@@ -8,8 +9,8 @@
 //! - This module forgets the earlier setup only after all members have served with the new one for [`PROBATION`].
 //! - The failure is written to the ConfigMap before the template is restored. So the next reconcile completes a
 //!   rollback that a crash has interrupted.
-//! - A rollback restores no version of etcd that can't read the members' data, and no template whose Secrets or
-//!   ConfigMaps are gone. The members couldn't start with either.
+//! - A rollback is an edit, and passes the [`checks`] of one. The earlier setup has served, but the data may have outgrown
+//!   it, and its Secrets or its admission may be gone.
 //!
 //! # Example
 //!
@@ -17,35 +18,37 @@
 //! the cause and the earlier settings, and the StatefulSet the earlier template. That makes pod `main-1` outdated, and
 //! the rollout replaces it. `main-0` and `main-2` have served in their old pods all along.
 
+mod checks;
 mod decision;
-mod sources;
 
 use std::time::Duration;
 
 use api::{
     AppliedState,
-    etcd_version::{EtcdVersion, MemberVersions},
-    names::ETCD_CONTAINER,
-    v1alpha1::Etcd,
+    v1alpha1::{Etcd, Rollback, RollbackState},
 };
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Pod},
 };
-use operator::{apply::hash, cache::decoded};
+use operator::cache::decoded;
 use service::{backoff, clock};
-use tracing::warn;
+use tracing::{info, warn};
 
-use self::decision::failure;
+pub(super) use self::checks::missing_source;
+use self::decision::Suspect;
 use crate::{
     execute::apply::setup::{read, rewrite_config, rewrite_set},
     model::{error::ReconcileError, pending_update::is_marked},
     objects::{
         context::StepContext,
-        read::{pods::list_pods, stateful_set::replicas},
+        diagnose::pod_fault,
+        read::{
+            pods::{list_pods, pod_of},
+            stateful_set::replicas,
+        },
         setup::{self, LastServed, Members, Setup},
     },
-    plan::version::{etcd_image, ready_images, template_image},
 };
 
 /// How long all members have to serve with a new setup before the old one is forgotten. An etcd with too little memory
@@ -54,8 +57,7 @@ const PROBATION: Duration = Duration::from_mins(2);
 
 #[derive(Default)]
 pub(super) struct Supervision {
-    /// Why the wanted setup was rolled back, if it was.
-    pub(super) failure: Option<String>,
+    pub(super) rollback: Option<Rollback>,
     /// When the probation of the new setup ends.
     pub(super) recheck_after: Option<Duration>,
 }
@@ -67,17 +69,32 @@ struct Pruned {
     probation_left: Option<Duration>,
 }
 
-/// Why the wanted setup was rolled back, as far as the cache knows.
-pub(super) fn known_failure(ctx: StepContext<'_>, etcd: &Etcd) -> Option<String> {
-    LastServed::of(&ctx.caches.applied_config(etcd)?)?
-        .failure
-        .filter(|_| etcd.spec.replicas > 0)
+/// The rollback of the wanted setup, as far as the cache knows of one.
+pub(super) fn known(ctx: StepContext<'_>, etcd: &Etcd) -> Option<Rollback> {
+    let record = LastServed::of(&ctx.caches.applied_config(etcd)?).filter(|_| etcd.spec.replicas > 0)?;
+    rolled_back(&record, &*ctx.caches.stateful_set(etcd)?)
 }
 
-/// Whether the applied setup would be rolled back if a member failed with it.
-pub(super) fn is_on_probation(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
-    let record = ctx.caches.applied_config(etcd).as_ref().and_then(LastServed::of);
-    record.is_some_and(|record| record.failure.is_none())
+/// The setup that is withheld from this StatefulSet.
+pub(super) fn withheld(ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> Option<Box<Setup>> {
+    let record = LastServed::of(&ctx.caches.applied_config(etcd)?)?;
+    record.withheld.filter(|_| AppliedState::of(set).is_withheld)
+}
+
+fn rolled_back(record: &LastServed, set: &StatefulSet) -> Option<Rollback> {
+    let message = format!(
+        "the change is rolled back, because {}. Correct the spec, or remove the cause and run `druidctl restart` to try again",
+        record.failure.as_ref()?
+    );
+    Some(report(RollbackState::RolledBack, message, set))
+}
+
+fn report(state: RollbackState, message: String, set: &StatefulSet) -> Rollback {
+    Rollback {
+        state,
+        message,
+        observed_generation: AppliedState::of(set).generation.unwrap_or_default(),
+    }
 }
 
 /// Rolls the applied setup back if it has failed, and forgets earlier setups once it has passed its probation. Makes no
@@ -97,11 +114,11 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
     // The cache may lack a rollback, so the objects are normally read again. The exception is a healthy cluster whose
     // update of Druid waits for the maintenance window, because there may be thousands of those.
     let may_have_failed = LastServed::of(&config)
-        .is_some_and(|record| record.failure.is_some() || members.is_any_down(&set) || !is_marked(&set));
+        .is_some_and(|record| record.stands_in() || members.is_any_down(&set) || !is_marked(&set));
     let pruned = prune_earlier_setups(members, &config, &set)?;
     if !may_have_failed && pruned.config == config {
         return Ok(Supervision {
-            failure: None,
+            rollback: None,
             recheck_after: pruned.probation_left,
         });
     }
@@ -109,24 +126,26 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
     let (Some(config), Some(set)) = read(ctx, etcd).await? else {
         return Ok(Supervision::default());
     };
-    let record = match LastServed::of(&config) {
-        Some(record) if record.failure.is_none() && members.is_any_down(&set) => {
-            Some(check_for_failure(ctx, members, record, &config, &set).await?)
+    let rollback = match LastServed::of(&config) {
+        Some(record) if record.stands_in() => {
+            put_back(ctx, etcd, &record, &config, &set).await?;
+            rolled_back(&record, &set)
         }
-        record => record,
+        Some(record) if members.is_any_down(&set) => {
+            Box::pin(roll_back_if_failed(ctx, members, record, &config, &set)).await?
+        }
+        _ => {
+            let pruned = prune_earlier_setups(members, &config, &set)?;
+            rewrite_config(ctx, etcd, &config, pruned.config).await?;
+            return Ok(Supervision {
+                rollback: None,
+                recheck_after: pruned.probation_left,
+            });
+        }
     };
-    if let Some(record) = record.filter(|record| record.failure.is_some()) {
-        roll_back(ctx, etcd, &record, &config, &set).await?;
-        return Ok(Supervision {
-            failure: record.failure,
-            recheck_after: None,
-        });
-    }
-    let pruned = prune_earlier_setups(members, &config, &set)?;
-    rewrite_config(ctx, etcd, &config, pruned.config).await?;
     Ok(Supervision {
-        failure: None,
-        recheck_after: pruned.probation_left,
+        rollback,
+        recheck_after: None,
     })
 }
 
@@ -138,8 +157,7 @@ fn prune_earlier_setups(
     set: &StatefulSet,
 ) -> Result<Pruned, ReconcileError> {
     let (mut pruned, record) = (config.clone(), LastServed::of(config));
-    if record.as_ref().is_some_and(|record| record.failure.is_some()) || !members.all_serve_with(config, set)
-    {
+    if record.as_ref().is_some_and(LastServed::stands_in) || !members.all_serve_with(config, set) {
         return Ok(Pruned {
             config: pruned,
             probation_left: None,
@@ -161,111 +179,128 @@ fn prune_earlier_setups(
     })
 }
 
-/// Adds the failure to `record` if a member has failed with the applied setup, and the earlier one could still start.
-async fn check_for_failure(
+/// Rolls the applied setup back if a member has failed with it, and the earlier one passes the checks.
+async fn roll_back_if_failed(
     ctx: StepContext<'_>,
     members: Members<'_>,
     mut record: LastServed,
     config: &ConfigMap,
     set: &StatefulSet,
-) -> Result<LastServed, ReconcileError> {
+) -> Result<Option<Rollback>, ReconcileError> {
     let (etcd, pods) = (members.etcd, list_pods(ctx.client(), members.etcd).await?);
-    if let Some(cause) = failure(members, &record, (config, set), &pods, clock::now())
-        && let Some(applied) = &set.spec
-        && sources::still_exist(ctx.client(), etcd, &record.setup.template, &applied.template).await?
-    {
-        warn!(cause, "rolling back to the setup that has served");
-        let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
-        let kept = keep_version_of_data(&mut record.setup, set, &pods, versions.as_ref());
-        record.failure = Some(match kept {
-            Some(version) => format!("{cause}. The members stay on etcd {version}, whose data they have"),
-            None => cause,
-        });
+    let Some((ordinal, cause)) = failure(ctx, members, &record, (config, set), &pods).await else {
+        // A container that crashes shows no fault while it runs, and the status must not come and go with that.
+        let reported = etcd.rollback().cloned();
+        return Ok(reported.filter(|rollback| rollback.state == RollbackState::Impossible));
+    };
+    let kept = checks::fit_to_data(
+        &mut record.setup,
+        members,
+        (config, set),
+        &pods,
+        &ctx.caches.formed_members(etcd),
+    );
+    let pod = pod_of(etcd, &pods, ordinal);
+    if let Some(obstacle) = checks::obstacle(ctx.client(), etcd, &record.setup, set, ordinal, pod).await? {
+        let message = format!(
+            "the change can't be rolled back, because {obstacle}. It has failed, because {cause}. Correct the spec, or remove either cause"
+        );
+        return Ok(Some(report(RollbackState::Impossible, message, set)));
     }
-    Ok(record)
+    warn!(cause, "rolling back to the setup that has served");
+    record.failure = Some([vec![cause], kept].concat().join(". "));
+    put_back(ctx, etcd, &record, config, set).await?;
+    Ok(rolled_back(&record, set))
 }
 
-/// Writes the setup of `record` to the ConfigMap, and then to the StatefulSet. Idempotent, so it also completes a
-/// rollback that a crash has interrupted between the two writes.
-async fn roll_back(
+/// The first member that has failed with the applied setup, and how.
+async fn failure(
+    ctx: StepContext<'_>,
+    members: Members<'_>,
+    record: &LastServed,
+    applied: (&ConfigMap, &StatefulSet),
+    pods: &[Pod],
+) -> Option<(u32, String)> {
+    let now = clock::now();
+    for ordinal in 0..replicas(applied.1) {
+        let Some(suspect) = Suspect::new(members, record, applied, pods, ordinal) else {
+            continue;
+        };
+        let fault = match &suspect.pod {
+            Some(pod) => pod_fault(ctx.client(), pod, now).await,
+            None => None,
+        };
+        if let Some(cause) = suspect.failure(fault.as_ref(), now) {
+            return Some((ordinal, cause));
+        }
+    }
+    None
+}
+
+/// Takes the setup of the `tried` StatefulSet out of the applied objects, because it doesn't work in place of the `pod` of
+/// this ordinal. It stays if no other setup has served, or if that one wouldn't work any more.
+pub(super) async fn withhold(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    tried: &StatefulSet,
+    ordinal: u32,
+    pod: Option<&Pod>,
+) -> Result<(), ReconcileError> {
+    let (Some(config), Some(set)) = read(ctx, etcd).await? else {
+        return Ok(());
+    };
+    if let Some(mut record) = LastServed::of(&config).filter(|record| !record.stands_in())
+        && set.metadata.generation == tried.metadata.generation
+        && AppliedState::of(&set).template_hash != record.setup.template_hash
+        && checks::obstacle(ctx.client(), etcd, &record.setup, &set, ordinal, pod)
+            .await?
+            .is_none()
+    {
+        info!("withholding a setup that doesn't pass its preflight");
+        record.withheld = Setup::of(&config, &set).map(Box::new);
+        put_back(ctx, etcd, &record, &config, &set).await?;
+    }
+    Ok(())
+}
+
+/// Applies the withheld setup, which is on probation from now on. The record changes last, so a crash in between only
+/// withholds the setup again.
+pub(super) async fn release(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), ReconcileError> {
+    let (Some(config), Some(set)) = read(ctx, etcd).await? else {
+        return Ok(());
+    };
+    let Some(mut record) = LastServed::of(&config) else {
+        return Ok(());
+    };
+    let Some(wanted) = record.withheld.take() else {
+        return Ok(());
+    };
+    info!("applying a setup that was withheld");
+    let mut with_settings = config.clone();
+    wanted.add_settings(&mut with_settings, &set)?;
+    rewrite_config(ctx, etcd, &config, with_settings.clone()).await?;
+    rewrite_set(ctx, wanted.in_place_of(&set)).await?;
+    let mut on_probation = with_settings.clone();
+    record.changed_at = clock::now();
+    LastServed::write(Some(&record), &mut on_probation);
+    rewrite_config(ctx, etcd, &with_settings, on_probation).await
+}
+
+/// Writes `record` and its setup to the ConfigMap, and then its template to the StatefulSet. Idempotent, so it also
+/// completes what a crash has interrupted between the two writes.
+async fn put_back(
     ctx: StepContext<'_>,
     etcd: &Etcd,
     record: &LastServed,
     config: &ConfigMap,
     set: &StatefulSet,
 ) -> Result<(), ReconcileError> {
-    let (mut old_config, mut old_set) = (config.clone(), set.clone());
-    setup::roll_back(&mut old_config, &mut old_set, record)?;
+    let (mut old_config, old_set) = (config.clone(), record.restore_template(set));
+    record.setup.add_settings(&mut old_config, set)?;
+    LastServed::write(Some(record), &mut old_config);
     rewrite_config(ctx, etcd, config, old_config).await?;
     if AppliedState::of(set).template_hash != record.setup.template_hash {
         rewrite_set(ctx, old_set).await?;
     }
     Ok(())
-}
-
-/// Keeps a rollback from restoring a version of etcd that can't read the data.
-///
-/// etcd converts its data once all members have run the next minor version. In that case, `served` gets an image that
-/// reads the converted data: that of a ready pod, the applied one, or else that of any pod. Returns the data's version
-/// then.
-fn keep_version_of_data(
-    served: &mut Setup,
-    applied: &StatefulSet,
-    pods: &[Pod],
-    running: Option<&MemberVersions>,
-) -> Option<EtcdVersion> {
-    let containers = &mut served.template.spec.as_mut()?.containers;
-    let etcd = containers
-        .iter_mut()
-        .find(|container| container.name == ETCD_CONTAINER)?;
-    let (before, running) = (EtcdVersion::of_image(etcd.image.as_deref()?)?, running?);
-    // The last member may have started the next version, and have crashed before it could report that.
-    let data_version = running
-        .oldest_data
-        .map_or(running.lowest, |data| data.max(running.lowest))
-        .release();
-    if data_version <= before.release() {
-        return None;
-    }
-    let pod_images = pods.iter().filter_map(|pod| etcd_image(pod.spec.as_ref()?));
-    let applied = template_image(applied);
-    let proven = ready_images(pods, applied.as_deref());
-    let mut images = proven.into_iter().chain(applied.clone()).chain(pod_images);
-    let reads_data =
-        |image: &String| EtcdVersion::of_image(image).is_none_or(|version| version >= data_version);
-    etcd.image = images.find(reads_data).or(applied);
-    served.template_hash = Some(hash(&served.template));
-    Some(data_version)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use api::v1alpha1::EtcdMember;
-    use serde_json::{Value, from_value, json};
-
-    use super::*;
-
-    fn pod(image: &str, ready: &str) -> Value {
-        json!({
-            "spec": {"containers": [{"name": ETCD_CONTAINER, "image": image}]},
-            "status": {"conditions": [{"type": "Ready", "status": ready}]},
-        })
-    }
-
-    #[test]
-    fn converted_data_is_served_with_the_image_of_a_ready_pod() {
-        let settings = json!({"etcd": {}, "stores": {}});
-        let mut served: Setup =
-            from_value(json!({"template": pod("etcd:3.5.30", "True"), "settings": settings})).unwrap();
-        let failed = pod("misspelled:3.6.16", "False");
-        let applied = from_value(json!({"spec": {"template": failed}})).unwrap();
-        let pods: Vec<Pod> = from_value(json!([failed, pod("etcd:3.6.16", "True")])).unwrap();
-        let member = json!({"metadata": {}, "spec": {}, "status": {"etcdVersion": "3.6.16"}});
-        let versions = MemberVersions::of(&[Arc::new(from_value::<EtcdMember>(member).unwrap())]);
-
-        keep_version_of_data(&mut served, &applied, &pods, versions.as_ref());
-        assert_eq!(etcd_image(&served.template.spec.unwrap()).unwrap(), "etcd:3.6.16");
-    }
 }

@@ -2,8 +2,10 @@
 //!
 //! # Invariants
 //!
-//! - Before the first member is stopped for a template or a kind of volume, a preflight pod tries what is new about
-//!   it. Only a cluster of several members goes on untried if that pod is refused, and never for a volume.
+//! - Before the first member is stopped for a template or a kind of volume, a preflight pod tries it. If that pod is
+//!   refused, a cluster of several members goes on untried, and an only member if the template needs nothing new. A volume
+//!   never goes untried.
+//! - A template that doesn't pass is withheld until it does.
 //! - The stop is announced before the other members' restarts are checked. Otherwise it would race with a steward that
 //!   restarts its etcd, and two members could be down at once.
 //! - A pod is only deleted if no member's pod has been replaced or has changed its readiness since the decision.
@@ -34,7 +36,7 @@ use super::{
     obstacle::Obstacle,
     outdated_volumes,
     preflight::{self, Verdict},
-    replace, successor,
+    replace, rollback, successor,
 };
 use crate::{
     execute::actions::version::prepare_data_for_template,
@@ -46,7 +48,7 @@ use crate::{
             member_objects::read_records,
             pods::{is_ready, is_settled, list_pods, pod_of, runs_steward},
         },
-        setup::is_template_unused,
+        setup::{LastServed, Setup, is_template_unused},
         write::{claims::mark_claim, members::annotate_member},
     },
 };
@@ -58,6 +60,29 @@ pub(super) struct Cluster<'a> {
     pub(super) pods: &'a [Pod],
     pub(super) members: &'a [Member],
     pub(super) outdated: &'a Claims,
+    /// The setup that is tried while it is withheld. `set` has its template then, unlike the applied StatefulSet.
+    pub(super) withheld: Option<&'a Setup>,
+}
+
+impl Cluster<'_> {
+    /// Whether no member has the template yet.
+    fn is_untried(self) -> bool {
+        self.withheld.is_some() || is_template_unused(self.set)
+    }
+
+    /// Takes an untried template out of the StatefulSet, because the `member`'s pod can't be replaced with it.
+    pub(super) async fn withhold(
+        self,
+        ctx: StepContext<'_>,
+        etcd: &Etcd,
+        member: &Member,
+    ) -> Result<(), ReconcileError> {
+        if self.withheld.is_none() && self.is_untried() {
+            let pod = pod_of(etcd, self.pods, member.ordinal);
+            Box::pin(rollback::withhold(ctx, etcd, self.set, member.ordinal, pod)).await?;
+        }
+        Ok(())
+    }
 }
 
 /// Stops `member` once the preflight pod has passed, and the template's version of etcd can read the data. The caller
@@ -69,8 +94,14 @@ pub(super) async fn stop_when_safe(
     cluster: Cluster<'_>,
     member: &Member,
 ) -> Result<Attempt, ReconcileError> {
-    if let Some(attempt) = try_successor(ctx, limit, etcd, cluster, member).await? {
+    if !preflight::is_skipped(etcd)
+        && let Some(attempt) = try_successor(ctx, limit, etcd, cluster, member).await?
+    {
         return Ok(attempt);
+    }
+    if cluster.withheld.is_some() {
+        rollback::release(ctx, etcd).await?;
+        return Ok(Attempt::Continue(Some(NEXT_STEP_AFTER)));
     }
     // The template may revert an update of etcd that has reached all members meanwhile, so that their data is
     // converted.
@@ -140,32 +171,50 @@ async fn try_successor(
             outdated_volumes::with_new_volumes(new, cluster.set),
             format!("member {} keeps its old volume", member.name),
         )
-    } else if !is_template_unused(cluster.set) {
+    } else if !cluster.is_untried() {
         return Ok(None);
     } else if is_alone {
         (new, "the only member keeps its old pod".to_owned())
     } else {
         (new, "the members keep their old pods".to_owned())
     };
-    Ok(
-        match Box::pin(preflight::check(ctx.client(), etcd, old, &new)).await? {
-            Verdict::Clear => None,
-            // Go on without the trial, for example if a quota has no room for it: the other members serve meanwhile,
-            // and a template can be rolled back.
-            Verdict::Refused(_) if !is_alone && !tries_volume => None,
-            Verdict::Pending => Some(Attempt::Blocked(
-                Obstacle::preflight(&consequence, None),
-                POLL_INTERVAL,
-            )),
-            Verdict::Failed(fault) | Verdict::Refused(fault) => {
-                free_slot_if_ready(ctx.caches, limit, etcd);
-                Some(Attempt::Blocked(
-                    Obstacle::preflight(&consequence, Some(&fault)),
-                    ASK_AGAIN_AFTER,
-                ))
-            }
-        },
-    )
+    let template = cluster.set.spec.as_ref().map(|spec| &spec.template);
+    let config = ctx.caches.applied_config(etcd);
+    let record = config.as_ref().and_then(LastServed::of);
+    let templates = record.as_ref().map(|record| &record.setup.template).zip(template);
+    // Options that etcd refuses are left to a rollback. If that lacks what it needs, they have to be tried now.
+    let options = match templates {
+        Some((served, new))
+            if rollback::missing_source(ctx.client(), etcd, served, new)
+                .await?
+                .is_some() =>
+        {
+            let applied = || Setup::of(config.as_ref()?, cluster.set);
+            cluster
+                .withheld
+                .cloned()
+                .or_else(applied)
+                .map(|setup| setup.settings.etcd)
+        }
+        _ => None,
+    };
+    let is_harmless = templates.is_some_and(|(served, new)| preflight::needs_the_same(served, new));
+    let verdict = Box::pin(preflight::check(ctx.client(), etcd, old, &new, options.as_ref())).await?;
+    let pause = match verdict {
+        Verdict::Clear => return Ok(None),
+        // Go on without the trial, for example if a quota has no room for it: a template can be rolled back.
+        Verdict::Refused(_) if !tries_volume && (!is_alone || is_harmless) => return Ok(None),
+        Verdict::Pending => POLL_INTERVAL,
+        Verdict::Unschedulable(_) | Verdict::Failed(_) | Verdict::Refused(_) => {
+            cluster.withhold(ctx, etcd, member).await?;
+            free_slot_if_ready(ctx.caches, limit, etcd);
+            ASK_AGAIN_AFTER
+        }
+    };
+    Ok(Some(Attempt::Blocked(
+        Obstacle::preflight(etcd, &consequence, &verdict),
+        pause,
+    )))
 }
 
 /// Replaces the pod of a member that serves, while all others serve too. Returns when to continue.
@@ -212,22 +261,18 @@ async fn may_stop(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<
 /// Each side writes its own announcement first, and then reads those of the other side. The API server orders these
 /// writes and reads, so in a race at least one side sees the other and yields.
 async fn announce(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
-    record_stop(ctx, etcd, member).await?;
+    let announcement = OrderChange::PodReplacedAt(clock::now());
+    annotate_member(
+        ctx,
+        etcd,
+        &member.name,
+        &announcement,
+        "announce the replacement of a pod",
+    )
+    .await?;
     let records = decoded(read_records(ctx.client(), etcd, ctx.member_objects(etcd)).await?);
     let restarts = |record: &Arc<EtcdMember>| record.name_any() != member.name && may_restart(record);
     Ok(!records.iter().any(restarts))
-}
-
-/// Writes the time of the stop to the member's record. Stewards defer their restarts for it, and the timeout of a
-/// rollback counts from it.
-pub(super) async fn record_stop(
-    ctx: StepContext<'_>,
-    etcd: &Etcd,
-    member: &Member,
-) -> Result<(), RequestError> {
-    let announcement = OrderChange::PodReplacedAt(clock::now());
-    let action = "announce the replacement of a pod";
-    annotate_member(ctx, etcd, &member.name, &announcement, action).await
 }
 
 /// Transfers the leadership if `member` leads. Returns why the pod may be replaced, for the Event.

@@ -62,7 +62,8 @@ pub(crate) fn description(
     let has_changed = config.is_some_and(has_earlier)
         || (status.current_revision.is_some() && status.current_revision != status.update_revision);
     let awaits_last_pod = last.state == LastOperationState::Processing && has_changed && !are_all_ready(set);
-    let is_under_way = is_unknown || (has_outdated_pods(set) && is_due(etcd, set)) || awaits_last_pod;
+    let has_work = has_outdated_pods(set) || AppliedState::of(set).is_withheld;
+    let is_under_way = is_unknown || (has_work && is_due(etcd, set)) || awaits_last_pod;
     (is_under_way && etcd.spec.replicas > 0).then(|| UPDATING.to_owned())
 }
 

@@ -13,17 +13,18 @@ use super::quota::fits_in_place_of;
 use crate::objects::requests::{beside, try_create};
 
 pub(super) const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
+pub(super) const POD_INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
 
 /// Why the API server would refuse the pod that the StatefulSet creates in place of `old`, if it would.
 pub(super) async fn refusal(
     client: &Client,
     set: &StatefulSet,
-    old: &Pod,
+    old: Option<&Pod>,
     ordinal: u32,
 ) -> Result<Option<String>, RequestError> {
     let new = successor(set, ordinal);
     let refusal = try_create(&beside(client, set), &new, true).await?;
-    Ok(refusal.filter(|refusal| !fits_in_place_of(old, &new, refusal)))
+    Ok(refusal.filter(|refusal| !old.is_some_and(|old| fits_in_place_of(old, &new, refusal))))
 }
 
 /// The pod as the StatefulSet controller makes it from the template.
@@ -54,7 +55,7 @@ pub(super) fn successor(set: &StatefulSet, ordinal: u32) -> Pod {
     metadata.labels.get_or_insert_default().extend([
         (labels::POD_REVISION.to_owned(), revision.unwrap_or_default()),
         (POD_NAME_LABEL.to_owned(), name.clone()),
-        ("apps.kubernetes.io/pod-index".to_owned(), ordinal.to_string()),
+        (POD_INDEX_LABEL.to_owned(), ordinal.to_string()),
     ]);
     metadata.name = Some(name);
     metadata.owner_references = set.controller_owner_ref(&()).map(|mut owner| {

@@ -145,9 +145,13 @@ fn crash(pod: &str, container: &str, exit: &ContainerStateTerminated) -> Blockag
     }
 }
 
-/// The error at the end of a log: a plain line, or a structured one of the level `ERROR`.
+/// The error at the end of a log: a plain line, or a structured one of the level `ERROR`. Go prints its stacks after the error.
 fn last_error(log: &str) -> Option<String> {
-    let line = log.trim().lines().next_back()?;
+    let mut lines = log.trim().lines();
+    let of_go = lines
+        .clone()
+        .find(|line| line.starts_with("fatal error: ") || line.starts_with("panic: "));
+    let line = of_go.or_else(|| lines.next_back())?;
     let Ok(entry) = serde_json::from_str::<Value>(line) else {
         return Some(line.to_owned());
     };

@@ -22,6 +22,7 @@ use operator::{
 };
 
 use super::{recent_secrets::RecentSecrets, secret_reports::SecretReports};
+use crate::model::ownership::is_child_of;
 
 /// One cache for each kind of child. They have only objects with Druid's label. Secrets aren't watched.
 #[derive(Clone)]
@@ -110,9 +111,9 @@ impl Caches {
             .filter(|budget| is_controlled_by(budget, etcd))
     }
 
-    /// The configuration that was last applied for this Etcd.
+    /// The configuration that was last applied for this Etcd, even if it has lost its owner: it records the setup that has served.
     pub(crate) fn applied_config(&self, etcd: &Etcd) -> Option<ConfigMap> {
-        child(&self.config_maps, etcd, names::config_map).filter(|config| is_controlled_by(config, etcd))
+        child(&self.config_maps, etcd, names::config_map).filter(|config| is_child_of(config, etcd))
     }
 
     /// The Service through which clients reach the members, even if it has lost its owner.

@@ -37,12 +37,22 @@ const CLUSTER_OPTIONS: [&str; 11] = [
 ];
 
 /// The settings that may depend on a pod's image, volumes, variables or resources.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Settings {
     /// etcd's options, except for [`CLUSTER_OPTIONS`].
-    pub(super) etcd: Options,
+    pub(crate) etcd: Options,
     /// The stores, with their keys and scratch space. All other fields of the `BackupSpec` are unset.
     stores: BackupSpec,
+    /// The rest of the `BackupSpec`, such as retention and schedules. It governs these stores, and never acts on others. A
+    /// change of it alone reaches all pods at once, so it doesn't tell settings apart. Records of 0.4.0 lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    policy: Option<BackupSpec>,
+}
+
+impl PartialEq for Settings {
+    fn eq(&self, other: &Self) -> bool {
+        self.identity() == other.identity()
+    }
 }
 
 impl Settings {
@@ -51,7 +61,20 @@ impl Settings {
         etcd.retain(|name, _| !CLUSTER_OPTIONS.contains(&name.as_str()));
         let mut stores = BackupSpec::default();
         swap_stores(&mut stores, &mut backup);
-        Self { etcd, stores }
+        let policy = Some(backup);
+        Self { etcd, stores, policy }
+    }
+
+    /// What tells these settings from others.
+    pub(crate) fn identity(&self) -> (&Options, &BackupSpec) {
+        (&self.etcd, &self.stores)
+    }
+
+    /// Takes the policy of `newer` settings, if those are for the same stores.
+    pub(super) fn follow_policy(&mut self, newer: &Self) {
+        if self.has_stores_of(newer) {
+            self.policy.clone_from(&newer.policy);
+        }
     }
 
     pub(super) fn has_stores_of(&self, other: &Self) -> bool {
@@ -157,6 +180,11 @@ fn files_with(settings: &Settings, config: &ConfigMap) -> Result<BTreeMap<String
         return Ok(files);
     };
     if present.stores != settings.stores {
+        if let Some(policy) = settings.policy.clone() {
+            // The steward's port and certificates concern the whole cluster.
+            let (port, tls) = (steward.backup.port, steward.backup.tls);
+            steward.backup = BackupSpec { port, tls, ..policy };
+        }
         swap_stores(&mut steward.backup, &mut settings.stores.clone());
         files.insert(FILE.to_owned(), EncodeError::yaml(FILE, &steward)?);
     }

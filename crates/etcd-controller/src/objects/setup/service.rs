@@ -62,7 +62,7 @@ impl<'a> Members<'a> {
     }
 
     /// As [`Self::all_serve_with`], but the members may have been stopped since.
-    pub(super) fn all_have_run_with(self, config: &ConfigMap, set: &StatefulSet) -> bool {
+    pub(crate) fn all_have_run_with(self, config: &ConfigMap, set: &StatefulSet) -> bool {
         let has_options = |ordinal| {
             let observed = self
                 .status(ordinal)

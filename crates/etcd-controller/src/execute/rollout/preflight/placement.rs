@@ -3,16 +3,16 @@
 //! The old pod still runs during the trial. So the successor is known to fit if the old pod's node has room for the
 //! increase of the requests, or if any node has room for all of them.
 
-use api::names::{ETCD_CONTAINER, STEWARD_CONTAINER};
 use k8s_openapi::{
-    api::core::v1::{
-        Container, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, ResourceRequirements,
-    },
+    api::core::v1::{NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, ResourceRequirements},
     apimachinery::pkg::api::resource::Quantity,
 };
+use operator::pod::containers_mut;
 
-use super::container;
-use crate::{execute::rollout::quota::millis, objects::read::pods::pod_condition};
+use crate::{
+    execute::rollout::quota::millis,
+    objects::read::pods::{container, pod_condition},
+};
 
 /// Resources that suffice for a program that only prints its version, in thousandths of a core and of a byte.
 const SMALL: [(&str, u128); 2] = [("cpu", 100), ("memory", 128 * 1024 * 1024 * 1000)];
@@ -28,18 +28,12 @@ pub(super) fn candidates(anywhere: PodSpec, old: &PodSpec) -> Vec<PodSpec> {
     if let Some(node) = &old.node_name {
         require_node(&mut in_place, node);
     }
-    for tried in containers(&mut in_place) {
-        // The launcher's image is tried with the steward's resources.
-        let name = if tried.name == ETCD_CONTAINER {
-            ETCD_CONTAINER
-        } else {
-            STEWARD_CONTAINER
-        };
-        let freed = container(old, name).and_then(|old| old.resources.as_ref());
+    for tried in containers_mut(&mut in_place) {
+        let freed = container(old, &tried.name).and_then(|old| old.resources.as_ref());
         tried.resources = tried.resources.take().map(|wanted| increase(wanted, freed));
     }
     let mut small = in_place.clone();
-    containers(&mut small)
+    containers_mut(&mut small)
         .filter_map(|tried| tried.resources.as_mut())
         .for_each(equalize_requests_and_limits);
     vec![in_place, small, anywhere]
@@ -92,13 +86,6 @@ fn require_node(spec: &mut PodSpec, node: &str) {
                 values: Some(vec![node.to_owned()]),
             });
     }
-}
-
-fn containers(spec: &mut PodSpec) -> impl Iterator<Item = &mut Container> {
-    spec.init_containers
-        .iter_mut()
-        .flatten()
-        .chain(&mut spec.containers)
 }
 
 /// The wanted resources, without the requests that the old container frees.

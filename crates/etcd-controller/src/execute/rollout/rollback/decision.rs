@@ -1,7 +1,7 @@
 //! Decides whether a new setup has failed. Pure.
 //!
-//! A setup has failed if a member crashes repeatedly with it, or if a member that was stopped for it isn't back in
-//! time.
+//! A setup has failed if a member crashes repeatedly with it, or if a pod that has it doesn't serve in time. It
+//! doesn't matter who has removed the pod before.
 //!
 //! # Invariants
 //!
@@ -9,10 +9,11 @@
 //!   pods, so a crash of an earlier pod must not be blamed on the new setup.
 //! - A member that is down for another cause, such as a lost node or a restore, doesn't count. The earlier setup would
 //!   do no better.
+//! - A container that somebody else has put into the pod is no evidence.
 //!
 //! # Example
 //!
-//! `main-1` is stopped for a new template at 12:00. If a kubelet accepts its new pod at 12:01 and can't pull the image,
+//! Pod `main-1` is created with a new template at 12:00. If a kubelet accepts it at 12:01 and can't pull the image,
 //! the setup has failed at 12:03. If the pod fits on no node, it has failed at 12:10, which leaves an autoscaler time
 //! to add one. If the member restores its data, there is no limit.
 
@@ -22,9 +23,10 @@ use api::{
     AppliedState,
     conditions::{member as condition, member_fault},
     labels,
-    v1alpha1::{Condition, EtcdMember, find_condition},
+    names::{self, CHOWN_CONTAINER, ETCD_CONTAINER, INSTALL_CONTAINER, STEWARD_CONTAINER},
+    v1alpha1::{Condition, Etcd, EtcdMember, find_condition},
 };
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Pod},
@@ -33,12 +35,11 @@ use kube::ResourceExt as _;
 
 use crate::{
     execute::rollout::member::has_been_ready,
+    model::progress::{Blockage, STOP_TIMEOUT},
     objects::{
-        diagnose::pod::fault,
         read::{
             member_objects::is_restoring,
             pods::{container_statuses, has_run_steward, is_ready, pod_condition, pod_of, runs_steward},
-            stateful_set::replicas,
         },
         setup::{LastServed, Members, announced_restart, options_hash, template_id},
     },
@@ -46,65 +47,72 @@ use crate::{
 
 /// How long a known fault may keep a member down.
 const FAULT_TIMEOUT: Duration = Duration::from_mins(2);
-/// How long a stopped member may be down without a known fault. An autoscaler may add a node, a volume may be attached
-/// to another node, and etcd may open a large database.
-const STOP_TIMEOUT: Duration = Duration::from_mins(10);
-/// A pod counts as the result of an announced stop if it is created within this time after the announcement.
-const REPLACEMENT_TIME: SignedDuration = SignedDuration::from_mins(2);
 /// A container that has been restarted so often is in a crash loop.
 const CRASH_LOOP_RESTARTS: i32 = 2;
-
-/// Returns why the applied setup has to be rolled back to the one in `record`, or `None` if it hasn't failed.
-pub(super) fn failure(
-    members: Members<'_>,
-    record: &LastServed,
-    (config, set): (&ConfigMap, &StatefulSet),
-    pods: &[Pod],
-    now: Timestamp,
-) -> Option<String> {
-    // The update revision is stale until the StatefulSet's controller has seen the last write.
-    let status = set
-        .status
-        .as_ref()
-        .filter(|status| status.observed_generation >= set.metadata.generation)?;
-    let has_new_template = AppliedState::of(set).template_hash != record.setup.template_hash;
-    (0..replicas(set)).find_map(|ordinal| {
-        let pod = pod_of(members.etcd, pods, ordinal);
-        let is_updated = |pod: &Pod| {
-            pod.metadata.deletion_timestamp.is_none()
-                && pod.labels().get(labels::POD_REVISION) == status.update_revision.as_ref()
-        };
-        if !pod.is_none_or(is_updated) {
-            return None;
-        }
-        let member = Member {
-            record: members.record(ordinal)?,
-            pod,
-            has_new_template,
-            changed_at: record.changed_at,
-        };
-        let options = options_hash(config, template_id(set), &member.record.name_any());
-        member
-            .crash_loop(options.as_deref(), now)
-            .or_else(|| member.overdue_stop(now))
-    })
-}
+const OWN_CONTAINERS: [&str; 4] = [
+    INSTALL_CONTAINER,
+    CHOWN_CONTAINER,
+    STEWARD_CONTAINER,
+    ETCD_CONTAINER,
+];
 
 /// A member whose pod has the applied template, or is missing.
-struct Member<'a> {
+pub(super) struct Suspect<'a> {
+    etcd: &'a Etcd,
     record: &'a EtcdMember,
-    pod: Option<&'a Pod>,
+    /// Its status has only Druid's containers.
+    pub(super) pod: Option<Pod>,
+    claim: String,
+    /// The hash of the options of etcd in the applied setup.
+    options: Option<String>,
     /// False if the setups only differ in their settings.
     has_new_template: bool,
     /// When the members were given the applied setup.
     changed_at: Timestamp,
 }
 
-impl Member<'_> {
-    /// Describes the member's crash loop, if it has one with the new setup. `options` is the hash of the options of
-    /// etcd in that setup.
-    fn crash_loop(&self, options: Option<&str>, now: Timestamp) -> Option<String> {
-        let pod = self.pod?;
+impl<'a> Suspect<'a> {
+    /// `None` if the member can't have failed with the applied setup. `served` has the one before.
+    pub(super) fn new(
+        members: Members<'a>,
+        served: &LastServed,
+        (config, set): (&ConfigMap, &StatefulSet),
+        pods: &[Pod],
+        ordinal: u32,
+    ) -> Option<Self> {
+        // The update revision is stale until the StatefulSet's controller has seen the last write.
+        let status = set
+            .status
+            .as_ref()
+            .filter(|status| status.observed_generation >= set.metadata.generation)?;
+        let is_updated = |pod: &Pod| {
+            pod.metadata.deletion_timestamp.is_none()
+                && pod.labels().get(labels::POD_REVISION) == status.update_revision.as_ref()
+        };
+        let (etcd, record) = (members.etcd, members.record(ordinal)?);
+        let pod = pod_of(etcd, pods, ordinal);
+        pod.is_none_or(is_updated).then(|| Self {
+            etcd,
+            record,
+            pod: pod.cloned().map(without_foreign_containers),
+            claim: names::volume_claim(etcd.volume_claim_template(), &etcd.name_any(), ordinal),
+            options: options_hash(config, template_id(set), &record.name_any()),
+            has_new_template: AppliedState::of(set).template_hash != served.setup.template_hash,
+            changed_at: served.changed_at,
+        })
+    }
+
+    /// Says how the member has failed with the applied setup, if it has. `fault` is that of its pod.
+    pub(super) fn failure(&self, fault: Option<&Blockage>, now: Timestamp) -> Option<String> {
+        match &self.pod {
+            Some(pod) => self
+                .crash_loop(pod, fault)
+                .or_else(|| self.overdue_start(pod, fault, now)),
+            None => self.overdue_creation(now),
+        }
+    }
+
+    fn crash_loop(&self, pod: &Pod, fault: Option<&Blockage>) -> Option<String> {
         let reported = self
             .record
             .status
@@ -112,7 +120,7 @@ impl Member<'_> {
             .and_then(|status| status.crash_loop.as_ref());
         // The record keeps the report of the previous pod until the new steward has started.
         let etcd_crashes = reported.filter(|crashes| {
-            Some(crashes.config_hash.as_str()) == options
+            Some(&crashes.config_hash) == self.options.as_ref()
                 && Some(&crashes.last_crash_time) >= pod.metadata.creation_timestamp.as_ref()
         });
         if let Some(crashes) = etcd_crashes {
@@ -128,42 +136,36 @@ impl Member<'_> {
             .map(|container| container.restart_count)
             .max();
         let is_new = self.has_new_template && restarts >= Some(CRASH_LOOP_RESTARTS);
-        let crash =
-            fault(pod, now).filter(|fault| is_new && fault.code == member_fault::CONTAINER_FAILING)?;
-        Some(crash.description)
+        let crash = fault.filter(|fault| is_new && fault.code == member_fault::CONTAINER_FAILING)?;
+        Some(crash.description.clone())
     }
 
-    /// Describes why the member is overdue, if it has been down for longer than [`FAULT_TIMEOUT`] with a known fault,
-    /// or for longer than [`STOP_TIMEOUT`] since Druid stopped it.
-    fn overdue_stop(&self, now: Timestamp) -> Option<String> {
-        let steward_runs = self.pod.is_some_and(runs_steward);
+    /// Describes why the pod is missing, if its creation has been refused for [`FAULT_TIMEOUT`]. Only the status of the Etcd
+    /// keeps since when.
+    fn overdue_creation(&self, now: Timestamp) -> Option<String> {
+        let mut errors = self.etcd.status.iter().flat_map(|status| &status.last_errors);
+        let refusal =
+            errors.find(|error| self.has_new_template && error.code == member_fault::POD_NOT_CREATED)?;
+        let since = refusal.observed_at.as_ref().map(|time| time.0);
+        self.overdue(since, FAULT_TIMEOUT, &refusal.description, now)
+    }
+
+    /// Describes why the member doesn't serve, if it has had a known fault for [`FAULT_TIMEOUT`], or hasn't served for
+    /// [`STOP_TIMEOUT`] since it got the setup.
+    fn overdue_start(&self, pod: &Pod, fault: Option<&Blockage>, now: Timestamp) -> Option<String> {
+        let steward_runs = runs_steward(pod);
         let ready = self.condition(condition::READY).filter(|_| steward_runs);
-        if ready.is_some_and(Condition::is_true) || self.waits_for_data() {
+        if ready.is_some_and(Condition::is_true) || (has_run_steward(pod) && self.waits_for_data()) {
             return None;
         }
-        let fault = self.pod.and_then(|pod| fault(pod, now));
-        let overdue = |since: Option<Timestamp>, timeout: Duration, cause: &str| {
-            let lasted = now.duration_since(since?.max(self.changed_at));
-            (lasted.is_positive() && lasted.unsigned_abs() >= timeout).then(|| {
-                format!(
-                    "{} hasn't come back within {} minutes: {cause}",
-                    self.record.name_any(),
-                    timeout.as_secs() / 60
-                )
-            })
-        };
-        let overdue_with_fault = match &fault {
-            Some(fault) if fault.code == member_fault::NODE_NOT_READY => return None,
-            // This counts from the start of the pod, and needs no announced stop: a pod that somebody else has deleted
-            // gets the new template too.
-            Some(fault) if fault.code != member_fault::UNSCHEDULABLE => overdue(
-                self.new_pod().and_then(started_at),
-                FAULT_TIMEOUT,
-                &fault.description,
-            ),
+        let overdue_with_fault = match fault {
+            Some(fault) if !self.depends_on_setup(fault) => return None,
+            Some(fault) if is_lasting(fault) && self.has_new_template && !has_been_ready(pod) => {
+                self.overdue(started_at(pod), FAULT_TIMEOUT, &fault.description, now)
+            }
             // etcd passes the kubelet's probe but not its steward's, so it is unlikely to work for clients.
             None if let Some(ready) = ready => {
-                overdue(self.ready_since_stop(), FAULT_TIMEOUT, &ready.message)
+                self.overdue(self.ready_since_stop(pod), FAULT_TIMEOUT, &ready.message, now)
             }
             _ => None,
         };
@@ -171,82 +173,97 @@ impl Member<'_> {
         let initialized = self
             .condition(condition::INITIALIZED)
             .filter(|initialized| steward_runs && initialized.is_true());
-        let stopped_at = self
-            .stopped_at()
+        let since = self
+            .down_since(pod)
             .map(|at| transition(initialized).map_or(at, |since| since.max(at)));
         let cause = fault
-            .as_ref()
             .map(|fault| &fault.description)
-            .or_else(|| ready.map(|ready| &ready.message));
-        overdue_with_fault.or_else(|| {
-            overdue(
-                stopped_at,
-                STOP_TIMEOUT,
-                cause.map_or("its pod hasn't become ready", String::as_str),
+            .or_else(|| ready.map(|ready| &ready.message))
+            .map_or("its pod hasn't become ready", String::as_str);
+        overdue_with_fault.or_else(|| self.overdue(since, STOP_TIMEOUT, cause, now))
+    }
+
+    fn overdue(
+        &self,
+        since: Option<Timestamp>,
+        timeout: Duration,
+        cause: &str,
+        now: Timestamp,
+    ) -> Option<String> {
+        let lasted = now.duration_since(since?.max(self.changed_at));
+        (lasted.is_positive() && lasted.unsigned_abs() >= timeout).then(|| {
+            format!(
+                "{} hasn't come back within {} minutes: {cause}",
+                self.record.name_any(),
+                timeout.as_secs() / 60
             )
         })
     }
 
+    /// Neither a node nor the volume for the member's data is part of the setup.
+    fn depends_on_setup(&self, fault: &Blockage) -> bool {
+        let lacks_volume =
+            fault.code == member_fault::VOLUME_NOT_BOUND && fault.description.contains(&self.claim);
+        fault.code != member_fault::NODE_NOT_READY && !lacks_volume
+    }
+
     /// Whether the member restores, validates or receives its data, or waits for a recovery. That takes as long with
-    /// any setup. A report only counts once a steward has run in this pod: until then, it is that of the previous pod.
+    /// any setup. Until a steward has run in its pod, the report is that of the previous pod.
     fn waits_for_data(&self) -> bool {
         let has_reason = |type_, reason| self.condition(type_).is_some_and(|found| found.reason == reason);
-        let reports_wait = self.record.status.as_ref().is_some_and(is_restoring)
+        self.record.orders().joins_as_learner
+            || self.record.status.as_ref().is_some_and(is_restoring)
             || has_reason(condition::INITIALIZED, condition::VALIDATING)
             || has_reason(condition::READY, condition::RECOVERING)
             || has_reason(condition::READY, condition::LEARNER)
-            || has_reason(condition::READY, condition::WAITING_TO_JOIN);
-        self.record.orders().joins_as_learner || (reports_wait && self.pod.is_some_and(has_run_steward))
+            || has_reason(condition::READY, condition::WAITING_TO_JOIN)
     }
 
     fn condition(&self, type_: &str) -> Option<&Condition> {
         find_condition(&self.record.status.as_ref()?.conditions, type_)
     }
 
-    /// The pod, if it has a new template with which it has never been ready.
-    fn new_pod(&self) -> Option<&Pod> {
-        self.pod
-            .filter(|pod| self.has_new_template && !has_been_ready(pod))
+    /// When the pod became ready, or when the member got the setup if that is later: the kubelet may have missed a
+    /// restart of etcd.
+    fn ready_since_stop(&self, pod: &Pod) -> Option<Timestamp> {
+        let ready = pod_condition(pod, "Ready").filter(|_| is_ready(pod))?;
+        Some(ready.last_transition_time.as_ref()?.0.max(self.down_since(pod)?))
     }
 
-    /// When the pod became ready, or when the member was stopped if that is later: the kubelet may have missed the
-    /// stop.
-    fn ready_since_stop(&self) -> Option<Timestamp> {
-        let ready = pod_condition(self.pod.filter(|pod| is_ready(pod))?, "Ready")?;
-        Some(ready.last_transition_time.as_ref()?.0.max(self.stopped_at()?))
-    }
-
-    /// When Druid stopped the member for the new setup, by replacing its pod or by restarting its etcd. `None` if Druid
-    /// didn't, or the member has served since.
-    ///
-    /// The announcement of a replacement stays on the record, so it has to be matched with the current pod.
-    fn stopped_at(&self) -> Option<Timestamp> {
-        let announced = self
-            .record
-            .orders()
-            .pod_replaced_at
-            .filter(|at| *at >= self.changed_at);
+    /// Since when the member has had the new setup without serving: since the creation of a pod that was never ready, or
+    /// since a restart of etcd for new options, whichever is earlier.
+    fn down_since(&self, pod: &Pod) -> Option<Timestamp> {
         let restart = transition(self.record.status.as_ref().and_then(announced_restart));
-        match (self.pod, self.new_pod()) {
-            // The pod is missing. If a steward has initialized the member since the announcement, that was an earlier
-            // stop.
-            (None, _) => {
-                announced.filter(|at| transition(self.condition(condition::INITIALIZED)) < Some(*at))
-            }
-            (_, Some(new)) => {
-                let created = new.creation_timestamp()?.0;
-                // A wake-up announces nothing, and creates its pods together with the setup.
-                let is_close = |at: &Timestamp| created.duration_since(*at).abs() < REPLACEMENT_TIME;
-                let replaced = announced
-                    .filter(|at| created.duration_since(*at) < REPLACEMENT_TIME)
-                    .or_else(|| Some(self.changed_at).filter(is_close))?;
-                // The previous pod may have been down already, since a restart for other options.
-                Some(restart.map_or(replaced, |restart| restart.min(replaced)))
-            }
-            // The pod is an old one or has been ready, so only a restart for new options can have stopped the member.
-            (Some(_), None) => restart,
+        // Settings can only keep a pod from serving once it has read them.
+        let has_new_setup = self.has_new_template || has_run_steward(pod);
+        let created = pod
+            .creation_timestamp()
+            .filter(|_| has_new_setup && !has_been_ready(pod));
+        restart.into_iter().chain(created.map(|time| time.0)).min()
+    }
+}
+
+fn without_foreign_containers(mut pod: Pod) -> Pod {
+    if let Some(status) = &mut pod.status {
+        for all in [
+            &mut status.init_container_statuses,
+            &mut status.container_statuses,
+        ]
+        .into_iter()
+        .flatten()
+        {
+            all.retain(|container| OWN_CONTAINERS.contains(&container.name.as_str()));
         }
     }
+    pod
+}
+
+/// Whether a fault needs more than patience. A node may still come, and a volume be provisioned or attached.
+fn is_lasting(fault: &Blockage) -> bool {
+    ![member_fault::UNSCHEDULABLE, member_fault::VOLUME_NOT_BOUND].contains(&fault.code)
+        && !["AttachVolume", "Multi-Attach", "Unable to attach"]
+            .iter()
+            .any(|words| fault.description.contains(words))
 }
 
 fn transition(condition: Option<&Condition>) -> Option<Timestamp> {
