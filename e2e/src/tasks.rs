@@ -5,21 +5,18 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use api::v1alpha1::{Etcd, EtcdOpsTask, EtcdOpsTaskStatus, TaskResult, TaskState};
 use etcd_client::{Client, Txn, TxnOp};
-use k8s_openapi::api::{
-    batch::v1::Job,
-    core::v1::{PersistentVolume, PersistentVolumeClaim, Pod},
-};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::{
     Api, ResourceExt as _,
     api::{DeleteParams, ListParams},
 };
 use serde_json::{Value, json};
-use testkit::machine::execute;
+use testkit::{eventually::eventually_within, machine::execute};
 
 use crate::{
     TestNamespace,
     client::{client_address, connect_when_served},
-    namespace::{etcd, example, has},
+    namespace::{WAIT_TIMEOUT, etcd, example, has},
     store::state_dir,
 };
 
@@ -230,11 +227,14 @@ pub async fn running_pod(ns: &TestNamespace, job: &str) -> anyhow::Result<String
     let running = ListParams::default()
         .labels(&format!("job-name={job}"))
         .fields("status.phase=Running");
-    let found = async || {
-        let pods = ns.api::<Pod>().list(&running).await?;
-        Ok(pods.items.first().context("no pod runs")?.name_any())
-    };
-    eventually(&format!("a pod of Job {job} runs"), WAIT_TIMEOUT, found).await
+    eventually_within(WAIT_TIMEOUT, async || {
+        let pods = ns.api::<Pod>().list(&running).await?.items;
+        let pod = pods
+            .first()
+            .with_context(|| format!("no pod of Job {job} runs"))?;
+        Ok(pod.name_any())
+    })
+    .await
 }
 
 /// `spec.config` of the task in a file of `examples/`.

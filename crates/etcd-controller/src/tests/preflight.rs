@@ -55,7 +55,7 @@ async fn the_pod_is_replaced_when_its_successor_has_run() {
         etcd["resources"]["requests"]["cpu"], "950m",
         "the old pod frees the rest"
     );
-    assert!(etcd["volumeMounts"].is_null());
+    assert_eq!(etcd["volumeMounts"][0]["name"], "druid-preflight", "no data");
     report(&server, &json!({"terminated": {"exitCode": 0}}));
     assert_eq!(roll(&server, &Arc::default()).await, ["main-0"]);
 }

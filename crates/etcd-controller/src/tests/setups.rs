@@ -2,7 +2,8 @@
 
 use api::{
     AppliedState,
-    steward::{FILE, file_for_template},
+    steward::{FILE, PROBATION_FILE, file_for_template},
+    v1alpha1::RollbackState,
 };
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Time};
@@ -80,6 +81,19 @@ impl Cluster {
             .first()
             .map(|error| error.description.clone())
             .unwrap_or_default()
+    }
+
+    fn rollback(&self) -> Option<RollbackState> {
+        self.etcd().rollback().map(|rollback| rollback.state.clone())
+    }
+
+    /// Makes an edit whose preflight pod can't pull its image.
+    async fn block(&self, edit: &Value) {
+        self.edit(edit).await;
+        self.reconcile().await;
+        preflight::report(&self.server, &json!({"waiting": {"reason": "ErrImagePull"}}));
+        self.reconcile().await;
+        self.reconcile().await;
     }
 
     fn count_pods(&self) {
@@ -175,7 +189,7 @@ async fn settings_reach_only_the_pods_that_were_built_with_them() {
     cluster.reconcile().await;
     let config = cluster.config_map();
     let files = config.data.unwrap();
-    assert_eq!(files.len(), 2, "{files:?}");
+    assert!(files.keys().eq([OPTIONS, PROBATION_FILE, FILE]), "{files:?}");
     assert_eq!(files[FILE], of_new_pods[0], "the steward would restart");
     assert!(files[OPTIONS].contains("/mnt/jwt/key"));
 
@@ -183,6 +197,7 @@ async fn settings_reach_only_the_pods_that_were_built_with_them() {
     cluster.age_the_edit();
     cluster.reconcile().await;
     assert!(LastServed::of(&cluster.config_map()).is_none());
+    assert!(!cluster.config_map().data.unwrap().contains_key(PROBATION_FILE));
 }
 
 #[tokio::test]
@@ -295,11 +310,18 @@ async fn there_is_no_rollback_to_a_template_whose_secret_is_gone() {
     cluster.crash();
     cluster.reconcile().await;
     assert_eq!(cluster.template(), wanted);
+    assert_eq!(cluster.rollback(), Some(RollbackState::Impossible));
+    assert!(
+        cluster.error().contains("Secret jwt, which is gone"),
+        "{}",
+        cluster.error()
+    );
     cluster
         .server
         .put::<Secret>(json!({"kind": "Secret", "metadata": {"name": "jwt", "namespace": "ns"}}));
     cluster.reconcile().await;
     assert_ne!(cluster.template(), wanted);
+    assert_eq!(cluster.rollback(), Some(RollbackState::RolledBack));
 }
 
 #[tokio::test]
@@ -332,4 +354,232 @@ async fn request_and_generation_stay_until_the_custodian_has_reported_on_the_cha
     report("False", 3);
     cluster.reconcile().await;
     assert!(!is_requested() && is_observed(&cluster.etcd()));
+}
+
+#[tokio::test]
+async fn a_setup_that_fails_its_preflight_is_withheld_until_that_passes_or_is_skipped() {
+    let ways_on: [fn(&Cluster); 2] = [
+        |cluster| preflight::report(&cluster.server, &json!({"terminated": {"exitCode": 0}})),
+        |cluster| {
+            let generation = cluster.etcd().metadata.generation.unwrap().to_string();
+            let skip = json!({"metadata": {"annotations": {annotation::SKIP_PREFLIGHT: generation}}});
+            cluster.server.patch::<Etcd>("main", &skip);
+        },
+    ];
+    for (go_on, auto_reconcile) in ways_on.into_iter().flat_map(|way| [(way, true), (way, false)]) {
+        let mut cluster = Cluster::start().await;
+        let served = (cluster.template(), cluster.options_hash());
+        cluster.block(&jwt()).await;
+        cluster.config.auto_reconcile = auto_reconcile;
+        cluster.reconcile().await;
+        assert_eq!((cluster.template(), cluster.options_hash()), served);
+        assert!(
+            cluster.error().contains("skip-preflight=3"),
+            "{}",
+            cluster.error()
+        );
+        assert!(
+            AppliedState::of(&cluster.set()).is_withheld && !AppliedState::of(&cluster.set()).update_pending
+        );
+        assert_eq!(cluster.rollback(), None);
+
+        go_on(&cluster);
+        cluster.reconcile().await;
+        assert_ne!(cluster.template(), served.0);
+        assert!(file_of_new_pods(&cluster.server, OPTIONS).contains("/mnt/jwt/key"));
+        cluster.reconcile().await;
+        assert!(
+            cluster.server.get::<Pod>("main-0").is_none(),
+            "{}",
+            cluster.error()
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_update_of_druid_does_not_bring_a_failed_edit_back() {
+    for is_rolled_back in [false, true] {
+        let mut cluster = Cluster::start().await;
+        let served = cluster.template();
+        if is_rolled_back {
+            cluster.edit(&jwt()).await;
+            cluster.create_pod(false, SignedDuration::ZERO);
+            cluster.crash();
+            cluster.reconcile().await;
+        } else {
+            cluster.block(&jwt()).await;
+        }
+        cluster.config.images.steward = "steward:next".to_owned();
+        cluster.reconcile().await;
+        assert_eq!(cluster.template(), served, "{is_rolled_back}");
+    }
+}
+
+#[tokio::test]
+async fn an_update_of_druid_that_has_failed_gives_way_to_the_next_one() {
+    let mut cluster = Cluster::start().await;
+    let served = cluster.template();
+    cluster.config.images.steward = "steward:broken".to_owned();
+    cluster.reconcile().await;
+    cluster.create_pod(false, SignedDuration::ZERO);
+    cluster.crash();
+    cluster.reconcile().await;
+    assert_eq!(cluster.template(), served);
+    cluster.create_pod(true, SignedDuration::ZERO);
+    cluster.config.images.steward = "steward:mended".to_owned();
+    cluster.reconcile().await;
+    assert_ne!(cluster.template(), served);
+}
+
+/// Nobody has announced a stop, and the edit is an hour old.
+#[tokio::test]
+async fn an_evicted_member_is_on_the_clock_from_the_creation_of_its_pod() {
+    for (minutes, is_rolled_back) in [(9, false), (11, true)] {
+        let cluster = Cluster::start().await;
+        cluster
+            .edit(&json!({"etcd": {"resources": {"requests": {"memory": "512Gi"}}}}))
+            .await;
+        cluster.age_the_edit();
+        cluster.create_pod(false, SignedDuration::from_mins(minutes));
+        let unscheduled =
+            json!({"type": "PodScheduled", "status": "False", "message": "1 Insufficient memory"});
+        let status = json!({
+            "phase": "Pending", "conditions": [unscheduled], "startTime": null, "containerStatuses": null, "initContainerStatuses": null,
+        });
+        cluster.server.patch::<Pod>("main-0", &json!({"status": status}));
+        cluster.reconcile().await;
+        assert_eq!(
+            cluster.rollback().is_some(),
+            is_rolled_back,
+            "{}",
+            cluster.error()
+        );
+    }
+}
+
+#[tokio::test]
+async fn only_the_crashes_of_druids_containers_count_against_an_edit() {
+    for (name, is_rolled_back) in [("mesh", false), ("etcd-steward", true)] {
+        let cluster = Cluster::start().await;
+        cluster.edit(&json!({"labels": {"a": "b"}})).await;
+        cluster.create_pod(false, SignedDuration::ZERO);
+        let crashing = json!({"name": name, "restartCount": 3, "state": {"terminated": {"exitCode": 1}}});
+        let status = json!({"initContainerStatuses": [crashing], "containerStatuses": null});
+        cluster.server.patch::<Pod>("main-0", &json!({"status": status}));
+        cluster.reconcile().await;
+        assert_eq!(
+            cluster.rollback().is_some(),
+            is_rolled_back,
+            "{}",
+            cluster.error()
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_rollback_keeps_the_quota_that_the_database_needs() {
+    for (size, quota) in [("1Gi", 8_u64 << 30), ("9Gi", 16 << 30)] {
+        let cluster = Cluster::start().await;
+        cluster
+            .edit(&json!({"labels": {"a": "b"}, "etcd": {"quota": "16Gi"}}))
+            .await;
+        cluster.create_pod(false, SignedDuration::ZERO);
+        cluster
+            .server
+            .patch::<EtcdMember>("main-0", &json!({"status": {"dbSize": size}}));
+        cluster.crash();
+        cluster.reconcile().await;
+        cluster.reconcile().await;
+        assert_eq!(cluster.rollback(), Some(RollbackState::RolledBack));
+        let options = file_of_new_pods(&cluster.server, OPTIONS);
+        assert!(
+            options.contains(&format!("quota-backend-bytes: {quota}")),
+            "{options}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn there_is_no_rollback_to_pods_that_would_be_refused() {
+    let cluster = Cluster::start().await;
+    cluster.edit(&jwt()).await;
+    let wanted = cluster.template();
+    cluster.create_pod(false, SignedDuration::ZERO);
+    cluster.crash();
+    *cluster.server.refusal.lock().unwrap() = Some("each pod needs the volume jwt");
+    cluster.reconcile().await;
+    assert_eq!(
+        (cluster.template(), cluster.rollback()),
+        (wanted, Some(RollbackState::Impossible))
+    );
+    assert!(cluster.error().contains("each pod needs"), "{}", cluster.error());
+}
+
+#[tokio::test]
+async fn without_a_way_back_the_preflight_pod_starts_etcd() {
+    let cluster = Cluster::start().await;
+    cluster.edit(&jwt()).await;
+    cluster.create_pod(true, SignedDuration::ZERO);
+    cluster.reconcile().await;
+    cluster
+        .edit(&json!({"volumes": [{"name": "jwt", "secret": {"secretName": "renamed"}}]}))
+        .await;
+    cluster.reconcile().await;
+    let command =
+        json!(cluster.server.get::<Pod>("main-preflight"))["spec"]["containers"][0]["command"].to_string();
+    assert!(
+        command.contains("rehearse") && command.contains("/mnt/jwt/key"),
+        "{command}"
+    );
+}
+
+#[tokio::test]
+async fn the_setup_that_served_outlives_the_loss_of_the_owner() {
+    let cluster = Cluster::start().await;
+    let served = cluster.template();
+    cluster.block(&jwt()).await;
+    let orphan = json!({"metadata": {"ownerReferences": null}});
+    cluster.server.patch::<ConfigMap>("main-config", &orphan);
+    cluster.server.patch::<StatefulSet>("main", &orphan);
+    cluster.reconcile().await;
+    assert_eq!(cluster.template(), served);
+}
+
+#[tokio::test]
+async fn retention_stays_with_its_store() {
+    let backup = |prefix: &str, kept: u32| {
+        let store = json!({"provider": "S3", "container": "bkp", "prefix": prefix});
+        json!({"store": store, "maxBackupsLimitBasedGC": kept})
+    };
+    let cluster = Cluster::start().await;
+    let of_old_pods = || cluster.config_map().data.unwrap()[FILE].clone();
+    cluster.edit(&json!({"backup": backup("old", 7)})).await;
+    cluster.create_pod(true, SignedDuration::ZERO);
+    cluster.reconcile().await;
+
+    cluster
+        .edit(&json!({"labels": {"a": "b"}, "backup": backup("old", 9)}))
+        .await;
+    let kept = of_old_pods();
+    assert!(
+        kept.contains("maxBackupsLimitBasedGC: 9"),
+        "it needs no new pod: {kept}"
+    );
+    cluster.edit(&json!({"backup": backup("new", 1)})).await;
+    assert_eq!(of_old_pods(), kept);
+    assert!(file_of_new_pods(&cluster.server, FILE).contains("maxBackupsLimitBasedGC: 1"));
+
+    cluster.create_pod(false, SignedDuration::ZERO);
+    cluster.crash();
+    cluster.reconcile().await;
+    cluster.reconcile().await;
+    assert_eq!(file_of_new_pods(&cluster.server, FILE), kept);
+}
+
+#[tokio::test]
+async fn a_hibernated_etcd_remembers_its_size() {
+    let cluster = Cluster::start().await;
+    cluster.edit(&json!({"replicas": 0})).await;
+    cluster.reconcile().await;
+    assert_eq!(cluster.etcd().status.unwrap().awake_replicas, Some(1));
 }
