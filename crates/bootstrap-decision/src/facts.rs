@@ -86,8 +86,8 @@ pub struct OwnMember {
     pub record_lacks_cluster: bool,
     /// The foreign voters that this member's etcd has listed last. The `EtcdMember` may not have them yet.
     pub foreign_voters: Vec<ForeignVoter>,
-    /// How often in a row etcd has just panicked.
-    pub panics: u32,
+    /// How often in a row etcd has just ended with an error about its data. Other crashes are no evidence.
+    pub data_errors: u32,
     /// Whether this member has waited long enough for members with newer data to elect the first leader.
     pub yield_timed_out: bool,
 }

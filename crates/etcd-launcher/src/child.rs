@@ -140,7 +140,7 @@ impl Etcd {
     }
 
     fn record(&self, status: ExitStatus, requested: bool) -> ExitRecord {
-        // Go exits on the watchdog's SIGQUIT with the exit code of a panic, which would make the steward suspect the
+        // Go exits on the watchdog's SIGQUIT with the exit code of a panic, for which stewards up to 0.4.0 suspect the
         // data. So the signal is recorded instead.
         let status = match status.code() {
             Some(_) if self.hung => ExitStatus::from_raw(Signal::SIGQUIT as i32),

@@ -24,6 +24,7 @@
 //! attempt would have changed nothing, and been repeated with the reason `PeersUnreachable` in the member's conditions.
 
 pub mod backup_source;
+mod blame;
 mod crash_backoff;
 mod decision_record;
 mod error;

@@ -8,7 +8,7 @@ mod programs;
 
 use std::{collections::BTreeMap, fs, net::TcpListener, path::PathBuf, process::Child, time::Duration};
 
-use ::api::steward::tls;
+use ::api::steward::{PROBATION_FILE, tls};
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 
@@ -105,6 +105,15 @@ impl Member {
             fs::rename(new, config.join(name))?;
         }
         Ok(())
+    }
+
+    /// Tells the steward that its setup is on probation, as the etcd-controller does.
+    pub fn begin_probation(&self) -> anyhow::Result<()> {
+        Ok(fs::write(self.folder.join("config").join(PROBATION_FILE), "")?)
+    }
+
+    pub fn end_probation(&self) -> anyhow::Result<()> {
+        Ok(fs::remove_file(self.folder.join("config").join(PROBATION_FILE))?)
     }
 
     /// Gives the steward a user of etcd, in the files that the Secret with its certificates would have.

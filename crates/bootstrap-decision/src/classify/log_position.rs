@@ -7,13 +7,13 @@
 //! - The member's Lease has an index that the log must reach.
 //! - If the data lists its member as the only voter, no other member can be ahead of it. This is checked at each start,
 //!   because such an etcd wouldn't panic: it would elect itself, and serve beside the others.
-//! - After repeated panics, the log is compared with the commit index of the running cluster.
+//! - If etcd keeps ending with an error about its data, the log is compared with the commit index of the running cluster.
 //!
 //! # Invariants
 //!
 //! - A log that is known to lack acknowledged entries is never started.
-//! - The data is given up only if the other voters have a quorum without this member. After panics, it is also kept if
-//!   it has committed entries that they lack.
+//! - The data is given up only if the other voters have a quorum without this member. After such errors, it is also
+//!   kept if it has committed entries that they lack.
 //! - A log that is merely behind is no evidence by itself: every member that was down for a while has one.
 //!
 //! # Example
@@ -31,8 +31,8 @@ use crate::{
     facts::{ClusterView, Facts, NeedsInput, PeerVolume, Question, StoredIndex},
 };
 
-/// After so many panics in a row, each soon after a start, the log is compared with the other members.
-const MIN_PANICS: u32 = 2;
+/// After so many errors about the data in a row, each soon after a start, the log is compared with the other members.
+const MIN_DATA_ERRORS: u32 = 2;
 
 /// Raft indexes of the member's log and of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +90,8 @@ pub(super) fn compare_log(
         DataState::Valid
     };
     // If nothing casts doubt on its log, the member starts without waiting for the other voters.
-    let Some(cluster) = cluster.filter(|_| missing.is_some() || facts.member.panics >= MIN_PANICS) else {
+    let Some(cluster) = cluster.filter(|_| missing.is_some() || facts.member.data_errors >= MIN_DATA_ERRORS)
+    else {
         return Ok(without_rejoin);
     };
     let others = facts.voters(cluster)?;
@@ -103,9 +104,9 @@ pub(super) fn compare_log(
         (None, Some(cluster_committed)) => {
             let committed = data_dir.commit_index;
             notes.push(format!(
-                "etcd has panicked {} times in a row on a log that ends at raft index {last} and is committed \
+                "etcd has rejected its data {} times in a row; the log ends at raft index {last} and is committed \
                  up to {committed}; cluster {} is at {cluster_committed}",
-                facts.member.panics, cluster.id
+                facts.member.data_errors, cluster.id
             ));
             LogPosition {
                 last,
@@ -123,7 +124,7 @@ pub(super) fn compare_log(
         (LogComparison::Ahead, _) => DataState::Ahead,
         (LogComparison::Current, _) => DataState::Valid,
         (LogComparison::Behind, None) => DataState::StaleReplaceable,
-        // A rejoin keeps the old data beside the new copy. Besides, a full volume makes etcd panic too.
+        // A rejoin keeps the old data beside the new copy.
         (LogComparison::Behind, Some(note)) => {
             notes.push(note.clone());
             without_rejoin

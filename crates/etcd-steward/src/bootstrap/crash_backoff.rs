@@ -16,8 +16,8 @@ const MAX_BACKOFF: Duration = Duration::from_mins(1);
 pub(super) struct CrashBackoff {
     /// How often in a row etcd has ended soon after its start.
     pub(super) crashes: u32,
-    /// How many of the latest exits in a row were panics.
-    pub(super) panics: u32,
+    /// How many of the latest exits in a row count against the data.
+    pub(super) data_errors: u32,
     started: Option<Instant>,
 }
 
@@ -28,7 +28,7 @@ impl CrashBackoff {
         self.end_run();
         StartFailures {
             crashes: self.crashes,
-            panics: self.panics,
+            data_errors: self.data_errors,
             was_blocked: false,
             yields_since: None,
         }
@@ -39,12 +39,12 @@ impl CrashBackoff {
     }
 
     /// Counts the end of etcd, and returns how long to wait before the next start.
-    pub(super) fn record_exit(&mut self, panicked: bool) -> Duration {
+    pub(super) fn record_exit(&mut self, is_data_error: bool) -> Duration {
         if !self.end_run() {
             self.crashes = self.crashes.saturating_add(1);
         }
-        self.panics = if panicked {
-            self.panics.saturating_add(1)
+        self.data_errors = if is_data_error {
+            self.data_errors.saturating_add(1)
         } else {
             0
         };
@@ -58,7 +58,7 @@ impl CrashBackoff {
     fn end_run(&mut self) -> bool {
         let ran_long = self.started.take().is_some_and(|at| at.elapsed() > RESET_AFTER);
         if ran_long {
-            (self.crashes, self.panics) = (0, 0);
+            (self.crashes, self.data_errors) = (0, 0);
         }
         ran_long
     }
@@ -77,24 +77,24 @@ mod tests {
             pauses.push(backoff.record_exit(true).as_secs());
         }
         assert_eq!(pauses, [0, 1, 2, 4, 8, 16, 32, 60, 60, 60]);
-        assert_eq!(backoff.panics, 10);
+        assert_eq!(backoff.data_errors, 10);
         backoff.record_start();
         tokio::time::advance(Duration::from_mins(2)).await;
         assert_eq!(backoff.record_exit(true), Duration::ZERO);
-        assert_eq!(backoff.panics, 1, "a new series begins");
+        assert_eq!(backoff.data_errors, 1, "a new series begins");
         backoff.record_exit(false);
-        assert_eq!(backoff.panics, 0, "it didn't panic");
+        assert_eq!(backoff.data_errors, 0, "another cause ends the series");
     }
 
-    /// Otherwise intact data that is a little behind would be blamed for the old panics, and replaced.
+    /// Otherwise intact data that is a little behind would be blamed for the old errors, and replaced.
     #[tokio::test(start_paused = true)]
-    async fn old_panics_do_not_count_after_a_long_run_without_an_exit() {
+    async fn old_data_errors_do_not_count_after_a_long_run_without_an_exit() {
         let mut backoff = CrashBackoff::default();
         backoff.record_exit(true);
         backoff.record_exit(true);
-        assert_eq!(backoff.start_failures().panics, 2);
+        assert_eq!(backoff.start_failures().data_errors, 2);
         backoff.record_start();
         tokio::time::advance(Duration::from_mins(2)).await;
-        assert_eq!(backoff.start_failures().panics, 0);
+        assert_eq!(backoff.start_failures().data_errors, 0);
     }
 }

@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 
-use super::{Bootstrap, crash_backoff::CrashBackoff};
+use super::{Bootstrap, blame::is_data_error, crash_backoff::CrashBackoff};
 use crate::{
     etcd_config::{ConfigHash, StartConfig, running::RunningConfig},
     member::{
@@ -26,9 +26,6 @@ use crate::{
     },
 };
 
-/// The exit code of a Go program that panics. etcd exits with 1 for errors such as an invalid option or a
-/// full disk.
-const PANIC_EXIT_CODE: i32 = 2;
 /// Go's texts for `ENOSPC` and `EDQUOT`. Only etcd's error tells that the volume is full: it may have failed to allocate a log
 /// file of 64 MB, which leaves room for whatever the steward writes.
 const OUT_OF_SPACE: [&str; 2] = ["no space left on device", "disk quota exceeded"];
@@ -193,9 +190,10 @@ impl LauncherService {
             return;
         }
         let (exit_code, signal, hung) = (exited.exit_code, exited.signal, exited.hung);
+        let blames_data = is_data_error(&exited.error, &self.bootstrap.context.config_folder);
         let mut crashes = self.crashes.lock().await;
-        let backoff = crashes.record_exit(signal == 0 && exit_code == PANIC_EXIT_CODE);
-        warn!(exit_code, signal, hung, ?backoff, "etcd has ended");
+        let backoff = crashes.record_exit(blames_data);
+        warn!(exit_code, signal, hung, blames_data, ?backoff, "etcd has ended");
         let config = self.etcd().running().borrow().clone();
         let crash_loop = describe_crash_loop(&crashes, exited, config, backoff);
         drop(crashes);
@@ -223,10 +221,10 @@ fn describe_crash_loop(
     };
     let (reason, hint) = if OUT_OF_SPACE.iter().any(|text| last.error.contains(text)) {
         (condition::VOLUME_UNWRITABLE, ". Its volume is full")
-    } else if state.panics > 1 {
+    } else if state.data_errors > 1 {
         (
             condition::NOT_SERVING,
-            ". It panicked: its data and the others' may contradict each other, as after a volume was put back",
+            ". Its data and the others' may contradict each other, as after a volume was put back",
         )
     } else {
         (condition::NOT_SERVING, "")
@@ -297,13 +295,65 @@ impl BootstrapService for LauncherService {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
+    use std::{fs, path::Path};
 
-    use api::v1alpha1::{MemberState, find_condition};
+    use api::{
+        steward::PROBATION_FILE,
+        v1alpha1::{MemberState, find_condition},
+    };
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::member::{MemberContext, monitor::Monitor};
+    use crate::{
+        config_folder::ConfigFolder,
+        member::{MemberContext, monitor::Monitor},
+    };
+
+    fn service_of(context: MemberContext) -> LauncherService {
+        let bootstrap = Bootstrap {
+            context,
+            backups: None,
+            restore_source: None,
+            may_start_empty: false,
+        };
+        LauncherService::new(bootstrap, RunningConfig::new(Path::new("/run/etcd.conf.yaml")))
+    }
+
+    /// Has etcd exit twice with `error` and the exit code of a panic. Returns how many exits count against the data.
+    async fn crash_twice(service: &LauncherService, error: &str) -> u32 {
+        let exited = Exited {
+            exit_code: 2,
+            error: error.to_owned(),
+            ..Exited::default()
+        };
+        for _ in 0..2 {
+            service.handle_exit(&exited).await;
+        }
+        service.crashes.lock().await.start_failures().data_errors
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_exit_code_is_no_evidence_against_the_data() {
+        let service = service_of(MemberContext::unreachable());
+        for error in ["fatal error: malformed GOMEMLIMIT", ""] {
+            assert_eq!(crash_twice(&service, error).await, 0, "{error}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn crashes_count_against_the_data_only_after_the_probation() {
+        let folder = tempfile::tempdir().unwrap();
+        let service = service_of(MemberContext {
+            config_folder: ConfigFolder::new(folder.path(), None),
+            ..MemberContext::unreachable()
+        });
+        let error = "tocommit(1027) is out of range [lastIndex(24)]";
+        fs::write(folder.path().join(PROBATION_FILE), "").unwrap();
+        assert_eq!(crash_twice(&service, error).await, 0);
+        assert_eq!(service.crashes.lock().await.crashes, 2);
+        fs::remove_file(folder.path().join(PROBATION_FILE)).unwrap();
+        assert_eq!(crash_twice(&service, error).await, 2);
+    }
 
     /// Such as an etcd that runs out of memory a few seconds after each start.
     #[tokio::test(start_paused = true)]
@@ -312,14 +362,7 @@ mod tests {
         let status = context.status.clone();
         status.update(|status| status.state = Some(MemberState::Started));
         tokio::spawn(Monitor::new(context.clone()).run(CancellationToken::new()));
-        let bootstrap = Bootstrap {
-            context,
-            backups: None,
-            restore_source: None,
-            may_start_empty: false,
-        };
-        let running_config = RunningConfig::new(Path::new("/run/etcd.conf.yaml"));
-        let service = LauncherService::new(bootstrap, running_config);
+        let service = service_of(context);
         let killed = Exited {
             signal: 9,
             ..Exited::default()
@@ -341,7 +384,7 @@ mod tests {
     #[test]
     fn a_full_volume_is_told_from_other_crashes() {
         let mut state = CrashBackoff::default();
-        (state.crashes, state.panics) = (2, 2);
+        (state.crashes, state.data_errors) = (2, 2);
         for (error, reason) in [
             (
                 "failed to read WAL, cannot be repaired: no space left on device",
@@ -363,7 +406,7 @@ mod tests {
             let crash_loop = describe_crash_loop(&state, &exited, None, Duration::from_secs(1)).unwrap();
             assert_eq!(crash_loop.reason, reason, "{error}");
             assert_eq!(
-                crash_loop.message.contains("panicked"),
+                crash_loop.message.contains("contradict"),
                 reason == condition::NOT_SERVING
             );
         }

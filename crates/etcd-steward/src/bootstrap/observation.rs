@@ -84,8 +84,8 @@ pub(super) struct Observation {
 pub(super) struct StartFailures {
     /// How often in a row etcd has ended soon after its start.
     pub(super) crashes: u32,
-    /// How many of the latest exits in a row were panics.
-    pub(super) panics: u32,
+    /// How many of the latest exits in a row count against the data.
+    pub(super) data_errors: u32,
     /// Whether an earlier attempt hasn't led to a start.
     pub(super) was_blocked: bool,
     /// When the member began to wait for members with newer data to win the first election.
@@ -97,7 +97,7 @@ impl StartFailures {
     /// answers can show why this member doesn't start. After a single crash, a fast restart matters more: they may need
     /// its vote.
     fn needs_peer_answers(self) -> bool {
-        self.was_blocked || self.crashes.max(self.panics) > 1
+        self.was_blocked || self.crashes.max(self.data_errors) > 1
     }
 }
 
@@ -131,7 +131,7 @@ pub(super) async fn observe(
         bootstrapped_before: context.status.read(member_records::was_bootstrapped),
         record_lacks_cluster,
         foreign_voters: context.status.read(|status| status.foreign_voters.clone()),
-        panics: failures.panics,
+        data_errors: failures.data_errors,
         yield_timed_out: failures
             .yields_since
             .is_some_and(|since| since.elapsed() >= YIELD_TIMEOUT),

@@ -1,5 +1,6 @@
 //! Volumes that are put back to an earlier state: from a snapshot of the storage, or by a mistake.
 
+mod blame;
 mod namespace_backup;
 mod peer_scheme;
 mod scale_out;
