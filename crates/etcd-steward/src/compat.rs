@@ -10,7 +10,7 @@ use snapstore::lineage::Lineage;
 /// The folder with the steward's client certificate for etcd. Pods of release 304eeaf lack the usual mount, and have
 /// that certificate in the folder `of_etcd`, among etcd's own.
 pub(crate) fn client_tls_folder<'a>(configured: &'a Path, of_etcd: &'a Path) -> &'a Path {
-    if configured == Path::new(CLIENT_TLS) && !configured.exists() {
+    if configured == Path::new(CLIENT_TLS) && matches!(configured.try_exists(), Ok(false)) {
         of_etcd
     } else {
         configured

@@ -23,6 +23,11 @@ pub fn read(volume: &Path) -> Result<Option<String>, VolumeError> {
     }
 }
 
+/// Whether the member has stopped for a recovery. A mark that can't be read counts too.
+pub fn is_set(volume: &Path) -> bool {
+    !matches!(read(volume), Ok(None))
+}
+
 pub fn write(volume: &Path, uid: &str) -> Result<(), VolumeError> {
     if read(volume).is_ok_and(|found| found.as_deref() == Some(uid)) {
         return Ok(());

@@ -14,7 +14,7 @@ use std::{
 
 use super::{Rejection, exists, open, unreadable};
 use crate::{
-    bolt::Db,
+    bolt::{self, Db},
     checksum::Sha256,
     cluster::Id,
     compression::Compression,
@@ -22,7 +22,7 @@ use crate::{
     full::{self, IntegrityOverrides, Scanner},
     history,
     object::{Chain, Object},
-    safe_path::SafePath,
+    safe_path::{SafePath, is_absent},
     schema::DbInfo,
     verify, wal,
 };
@@ -40,19 +40,31 @@ pub struct DatabaseSummary {
 }
 
 impl DatabaseSummary {
-    /// `None` if there is no database, or if it can't be read. An etcd may have it open, and
-    /// isn't disturbed. If that writes meanwhile, the summary may be outdated or missing.
-    pub fn read(data_dir: &Path) -> Option<Self> {
+    /// `None` if there is no database, or if it is damaged. An error says nothing about the database. An etcd may have
+    /// it open, and isn't disturbed. If that writes meanwhile, the summary may be outdated or missing.
+    pub fn find(data_dir: &Path) -> io::Result<Option<Self>> {
         let member = SafePath::in_trusted_parent(data_dir).join("member");
-        let file = member.join("snap/db").open().ok()?;
-        let modified = file.metadata().ok()?.modified().ok()?;
-        let info = DbInfo::read(&Db::from_file(file).ok()?).ok()?;
-        Some(Self {
+        let file = match member.join("snap/db").open() {
+            Err(error) if is_absent(&error) => return Ok(None),
+            opened => opened?,
+        };
+        let modified = file.metadata()?.modified()?;
+        let info = match Db::from_file(file).and_then(|db| DbInfo::read(&db)) {
+            Ok(info) => info,
+            Err(bolt::Error::Io { source, .. }) => return Err(source),
+            Err(_) => return Ok(None),
+        };
+        Ok(Some(Self {
             revision: info.revision,
-            cluster_id: wal::find_cluster(&member.join("wal")),
+            cluster_id: wal::find_cluster(&member.join("wal"))?,
             modified,
             voters: info.voters,
-        })
+        }))
+    }
+
+    /// As [`find`](Self::find), for callers that conclude nothing from `None`: it also stands for an error.
+    pub fn read(data_dir: &Path) -> Option<Self> {
+        Self::find(data_dir).ok().flatten()
     }
 
     /// Reads every page of the summarized database, as a restore of it would. Returns what is wrong with it, if
@@ -105,7 +117,7 @@ impl StoredDatabase {
 
     fn read(data_dir: &Path, lock_timeout: Duration) -> Result<Self, Rejection> {
         let member = SafePath::in_trusted_parent(data_dir).join("member");
-        let path = member.join("snap/db");
+        let (path, log) = (member.join("snap/db"), member.join("wal"));
         if !exists(&path)? {
             return Err(Rejection::Missing);
         }
@@ -115,7 +127,7 @@ impl StoredDatabase {
         let modified = lock.metadata().and_then(|file| file.modified());
         Ok(Self {
             revision: info.revision,
-            cluster_id: wal::find_cluster(&member.join("wal")),
+            cluster_id: wal::find_cluster(&log).map_err(|error| unreadable(&log, &error))?,
             modified: modified.map_err(|error| unreadable(&path, &error))?,
             size,
             path,

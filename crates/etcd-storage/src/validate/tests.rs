@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{DataDir, Verdict, full, sanity};
+use super::{DataDir, DatabaseSummary, StoredDatabase, Verdict, full, sanity};
 use crate::{
     bolt::testing::create,
     cluster::{NewCluster, three_members},
@@ -321,4 +321,32 @@ fn an_unreadable_directory_is_unknown() {
     fs::remove_file(db(dir.path())).unwrap();
     fs::create_dir(db(dir.path())).unwrap();
     assert!(matches!(sanity(dir.path(), NO_TIMEOUT), Verdict::Unknown { .. }));
+}
+
+/// Older backups may be restored over a database that is damaged or missing.
+#[test]
+fn an_unreadable_database_is_neither_damaged_nor_missing() {
+    let dir = data_dir(1);
+    assert_eq!(DatabaseSummary::find(dir.path()).unwrap().unwrap().revision, 399);
+    fs::write(db(dir.path()), "damaged").unwrap();
+    assert_eq!(DatabaseSummary::find(dir.path()).unwrap(), None);
+    fs::remove_file(db(dir.path())).unwrap();
+    assert_eq!(DatabaseSummary::find(dir.path()).unwrap(), None);
+    fs::create_dir(db(dir.path())).unwrap();
+    assert!(DatabaseSummary::find(dir.path()).is_err());
+}
+
+/// A recovery takes a database without a log for one of the cluster that it names.
+#[test]
+fn an_unreadable_log_is_not_one_without_a_cluster() {
+    let dir = data_dir(1);
+    let cluster = || StoredDatabase::find(dir.path(), NO_TIMEOUT).map(|found| found.unwrap().cluster_id);
+    let wal = dir.path().join("member/wal");
+    let unreadable = wal.join("0000000000000001-0000000000000002.wal");
+    fs::create_dir(&unreadable).unwrap();
+    assert!(cluster().unwrap().is_some(), "an older file names it");
+    fs::remove_dir_all(&wal).unwrap();
+    assert_eq!(cluster().unwrap(), None);
+    fs::create_dir_all(&unreadable).unwrap();
+    assert!(cluster().is_err());
 }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    io::{BufReader, Read},
+    io::{self, BufReader, Read},
 };
 
 use prost::Message;
@@ -14,7 +14,7 @@ use crate::{
         CONF_CHANGE_UPDATE_NODE, ConfChange, ENTRY_CONF_CHANGE, ENTRY_NORMAL, Entry, HardState, Metadata,
         Record, V2Request, WalSnapshot,
     },
-    safe_path::SafePath,
+    safe_path::{SafePath, is_absent},
     schema::StoredMember,
 };
 
@@ -86,19 +86,28 @@ pub(crate) fn read(dir: &SafePath) -> Result<WalInfo, Error> {
     Ok(info)
 }
 
-/// The cluster that a damaged log belongs to, from the newest file whose start is intact.
-pub(crate) fn find_cluster(dir: &SafePath) -> Option<Id> {
-    let mut files = dir.names().ok()?;
-    files.sort_unstable();
-    files.iter().rev().find_map(|name| {
-        numbers(name.to_str()?)?;
+/// The cluster that a damaged log belongs to, from the newest file whose start is intact. Fails if there is no such
+/// file, and one that can't be read may name the cluster.
+pub(crate) fn find_cluster(dir: &SafePath) -> io::Result<Option<Id>> {
+    let mut names = match dir.names() {
+        Err(error) if is_absent(&error) => return Ok(None),
+        names => names?,
+    };
+    names.retain(|name| name.to_str().and_then(numbers).is_some());
+    names.sort_unstable();
+    let mut unreadable = None;
+    for name in names.iter().rev() {
         let mut reader = Reader {
             until_metadata: true,
             ..Reader::default()
         };
-        reader.read_file(&dir.join(name), false).ok()?;
-        reader.info.cluster_id
-    })
+        match reader.read_file(&dir.join(name), false) {
+            Ok(()) if reader.info.cluster_id.is_some() => return Ok(reader.info.cluster_id),
+            Err(Error::Io(error)) if !is_absent(&error) => unreadable = Some(error),
+            _ => {}
+        }
+    }
+    unreadable.map_or(Ok(None), Err)
 }
 
 /// The log's files in their order.

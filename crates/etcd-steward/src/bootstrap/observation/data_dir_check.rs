@@ -1,6 +1,7 @@
 //! Checks this member's volume and data directory before etcd is started.
 
 use std::{
+    io,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -94,8 +95,12 @@ async fn check_data_dir(
             context
                 .status
                 .record_failure(reason::DB_VALIDATION_FAILED, &reason);
-            Data::Damaged {
-                revision: intact_revision(context, cache).await,
+            match intact_revision(context, cache).await {
+                Ok(revision) => Data::Damaged { revision },
+                Err(error) => {
+                    notes.push(format!("read the database in it: {error}"));
+                    Data::Unreadable
+                }
             }
         }
         Verdict::Locked => Data::Locked,
@@ -106,21 +111,22 @@ async fn check_data_dir(
     }
 }
 
-/// The last revision of the database in this member's damaged data directory; 0 if the database is damaged too. A
-/// database whose check fails with an error counts as intact, because it may have the newest writes.
-async fn intact_revision(context: &MemberContext, cache: &mut ValidationCache) -> i64 {
+/// The last revision of the database in this member's damaged data directory; 0 if the database is missing or damaged
+/// too. Fails if the revision can't be read, because backups would be restored over a database with revision 0. If only
+/// the check of its pages fails with an error, the database counts as intact: it may have the newest writes.
+async fn intact_revision(context: &MemberContext, cache: &mut ValidationCache) -> io::Result<i64> {
     if let Some(revision) = cache.intact_revision {
-        return revision;
+        return Ok(revision);
     }
     let data_dir = context.data_dir.clone();
-    let check = tokio::task::spawn_blocking(move || {
-        let database = DatabaseSummary::read(&data_dir)?;
-        let is_damaged = matches!(database.find_damage(&data_dir), Ok(Some(_)));
-        (!is_damaged).then_some(database.revision)
+    let check = tokio::task::spawn_blocking(move || -> io::Result<i64> {
+        let is_intact = |database: &DatabaseSummary| !matches!(database.find_damage(&data_dir), Ok(Some(_)));
+        let intact = DatabaseSummary::find(&data_dir)?.filter(is_intact);
+        Ok(intact.map_or(0, |database| database.revision))
     });
-    *cache
-        .intact_revision
-        .insert(check.await.ok().flatten().unwrap_or(0))
+    let revision = check.await.map_err(io::Error::other)??;
+    cache.intact_revision = Some(revision);
+    Ok(revision)
 }
 
 /// Validates the data directory, unless the cache has the result: quickly after a clean exit of etcd,
@@ -259,5 +265,27 @@ mod tests {
             assert_eq!(reasons, [why, "DBValidationFailed"]);
             assert_eq!(status.sub_state, Some(step));
         }
+    }
+
+    /// The log is missing, so the validation ends before it opens the database.
+    #[tokio::test]
+    async fn a_database_that_cannot_be_read_has_no_revision() {
+        let volume = tempfile::tempdir().unwrap();
+        let context = MemberContext {
+            volume: volume.path().to_owned(),
+            data_dir: volume.path().join("new.etcd"),
+            ..MemberContext::unreachable()
+        };
+        let database = context.data_dir.join("member/snap/db");
+        fs::create_dir_all(&database).unwrap();
+        fs::write(database.with_file_name("1.snap"), "").unwrap();
+        let mut cache = ValidationCache::default();
+        let data = check_data_dir(&context, &mut cache, &mut Vec::new()).await;
+        assert_eq!((data, cache.intact_revision), (Data::Unreadable, None));
+
+        fs::remove_dir(&database).unwrap();
+        fs::write(&database, "damaged").unwrap();
+        let data = check_data_dir(&context, &mut cache, &mut Vec::new()).await;
+        assert_eq!(data, Data::Damaged { revision: 0 });
     }
 }

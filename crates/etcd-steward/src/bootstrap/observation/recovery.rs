@@ -54,7 +54,7 @@ pub(super) fn role(
 ) -> RecoveryRole {
     // Without an order, a member that has stopped for a recovery still needs all records: a missing one may name the
     // new cluster.
-    if *order == RecoveryOrder::None && (records.is_complete || !is_marked(context)) {
+    if *order == RecoveryOrder::None && (records.is_complete || !recovery_mark::is_set(&context.volume)) {
         return RecoveryRole::None;
     }
     // Either the order is unreadable, or the volume is marked and a record is missing.
@@ -101,12 +101,7 @@ pub(in crate::bootstrap) async fn member_with_newer_data(
 
 /// Whether this member has to wait for the records without a timeout, because it takes or took part in a recovery.
 pub(super) fn needs_records(context: &MemberContext) -> bool {
-    is_marked(context) || RecoveryWatch::new(context).order_to_stop(context).is_some()
-}
-
-/// Whether the member has stopped for a recovery. A mark that can't be read counts too.
-fn is_marked(context: &MemberContext) -> bool {
-    !matches!(recovery_mark::read(&context.volume), Ok(None))
+    recovery_mark::is_set(&context.volume) || RecoveryWatch::new(context).order_to_stop(context).is_some()
 }
 
 fn is_restoring_member(context: &MemberContext, recovery: &Recovery) -> bool {

@@ -9,21 +9,24 @@ use super::RestoreError;
 use crate::{
     etcd::hex_id,
     member::{MemberContext, cluster_record},
-    volume::{self, recovery_mark},
+    volume::{self, VolumeError, recovery_mark},
 };
 
 /// Records the old cluster again, and deletes the restored data, if the volume names a cluster whose data still lies
 /// unused beside the data directory. A recovery that is still ordered then restores again.
 pub(in crate::bootstrap) async fn roll_back_record(context: &MemberContext) -> Result<(), RestoreError> {
-    if !matches!(recovery_mark::read(&context.volume), Ok(Some(_))) {
+    if !recovery_mark::is_set(&context.volume) {
         return Ok(());
     }
     let (identity, unused) = (context.identity(), volume::restored_path(&context.data_dir));
-    let Some(new) = cluster_of(&unused) else {
+    let Some(new) = cluster_of(&unused)? else {
         return Ok(());
     };
     let recorded = identity.recorded(&context.volume)?;
-    let Some(old) = cluster_of(&context.data_dir).filter(|_| recorded.cluster_id == Some(new)) else {
+    if recorded.cluster_id != Some(new) {
+        return Ok(());
+    }
+    let Some(old) = cluster_of(&context.data_dir)? else {
         return Ok(());
     };
     context
@@ -38,8 +41,9 @@ pub(in crate::bootstrap) async fn roll_back_record(context: &MemberContext) -> R
     Ok(volume::remove(&unused)?)
 }
 
-fn cluster_of(data_dir: &Path) -> Option<String> {
-    Some(hex_id(DatabaseSummary::read(data_dir)?.cluster_id?.0))
+fn cluster_of(data_dir: &Path) -> Result<Option<String>, VolumeError> {
+    let found = DatabaseSummary::find(data_dir).map_err(VolumeError::at("read the database of", data_dir))?;
+    Ok(found.and_then(|found| found.cluster_id).map(|id| hex_id(id.0)))
 }
 
 #[cfg(test)]
@@ -47,7 +51,10 @@ mod tests {
     use snapstore::lineage::Lineage;
 
     use super::*;
-    use crate::bootstrap::restore::{record_cluster, tests::member_with_data};
+    use crate::bootstrap::restore::{
+        record_cluster,
+        tests::{member, member_with_data},
+    };
 
     #[tokio::test]
     async fn a_cluster_that_never_started_is_forgotten() {
@@ -55,14 +62,14 @@ mod tests {
         let context = member_with_data(volume.path()).await;
         let unused = volume::restored_path(&context.data_dir);
         std::fs::rename(member_with_data(other.path()).await.data_dir, &unused).unwrap();
-        let old = cluster_of(&context.data_dir);
+        let old = cluster_of(&context.data_dir).unwrap();
         let lineage = Lineage::from_iter([old.as_deref().unwrap(), "b", "a"]);
         context
             .identity()
             .record_cluster(volume.path(), &lineage)
             .unwrap();
         recovery_mark::write(volume.path(), "u").unwrap();
-        record_cluster(&context, &cluster_of(&unused).unwrap(), &[], None)
+        record_cluster(&context, &cluster_of(&unused).unwrap().unwrap(), &[], None)
             .await
             .unwrap();
 
@@ -74,5 +81,19 @@ mod tests {
         assert_eq!(context.status.read(|status| status.cluster_id.clone()), old);
         assert_eq!(context.identity().recorded_cluster(volume.path()).unwrap(), old);
         assert!(!unused.exists());
+    }
+
+    /// Otherwise the bootstrap would decide by a record that may name a cluster which never starts.
+    #[tokio::test]
+    async fn unreadable_files_do_not_skip_the_rollback() {
+        let volume = tempfile::tempdir().unwrap();
+        let context = member(volume.path());
+        let unused = volume::restored_path(&context.data_dir);
+        std::fs::create_dir_all(unused.join("member/snap/db")).unwrap();
+        roll_back_record(&context).await.unwrap();
+        // A folder in the place of the mark.
+        std::fs::create_dir(volume.path().join("recovery")).unwrap();
+        let result = roll_back_record(&context).await;
+        assert!(matches!(result, Err(RestoreError::Volume(_))), "{result:?}");
     }
 }

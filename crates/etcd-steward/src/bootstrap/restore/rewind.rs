@@ -33,7 +33,7 @@ pub(super) async fn restore(
         RestorePoint::Time(time) if pinned.is_some() => (RestorePoint::Revision(revision), Some(time)),
         point => (point, None),
     };
-    let backups = Backups::open(&source.store, rules::rewind(context, point, pinned)).await?;
+    let backups = Backups::open(&source.store, rules::rewind(context, point, pinned)?).await?;
     let first_revision = FirstRevision::Raised(Some(highest_revision.max(backups.last_revision())));
     let (new, mut from) = restore_backups(context, backups, first_revision).await?;
     let reached = new.restored.data_revision;

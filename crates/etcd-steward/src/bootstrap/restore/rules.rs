@@ -10,11 +10,13 @@ use etcd_backup::restore::{
     Destination, LastStored, Mismatch, OnDamage, Owner, PinnedPlan, Purpose, Recorded, Replaces,
     RestorePoint, Rules,
 };
-use etcd_storage::auth::AuthState;
+use etcd_storage::{auth::AuthState, validate::DatabaseSummary};
 use tracing::warn;
 
 use super::RestoreError;
-use crate::{bootstrap::backup_source::BackupSource, etcd_config, member::MemberContext};
+use crate::{
+    bootstrap::backup_source::BackupSource, etcd_config, member::MemberContext, volume::VolumeError,
+};
 
 /// The rules for a restore after all members have lost their data. No user has chosen these backups, so they are
 /// compared with what the members have recorded.
@@ -49,18 +51,27 @@ pub(in crate::bootstrap) fn recovery(
 }
 
 /// The rules for a rewind (point-in-time recovery), in which an earlier state replaces a cluster that serves.
-pub(super) fn rewind(context: &MemberContext, point: RestorePoint, pinned: Option<PinnedPlan>) -> Rules {
-    // The present database shows whether authentication is enabled. If an interrupted attempt has moved it aside, the
-    // manifests are used instead.
-    let replaces = AuthState::of_data_dir(&context.data_dir).map_or(Replaces::Nothing, Replaces::Serving);
-    Rules {
+pub(super) fn rewind(
+    context: &MemberContext,
+    point: RestorePoint,
+    pinned: Option<PinnedPlan>,
+) -> Result<Rules, VolumeError> {
+    // The present database shows whether authentication is enabled. If it is damaged, or an interrupted attempt has moved
+    // it aside, the manifests are used instead.
+    let data_dir = &context.data_dir;
+    let replaces = match AuthState::of_data_dir(data_dir) {
+        Ok(present) => Replaces::Serving(present),
+        Err(_) if matches!(DatabaseSummary::find(data_dir), Ok(None)) => Replaces::Nothing,
+        Err(error) => return Err(VolumeError::at("read the database of", data_dir)(error)),
+    };
+    Ok(Rules {
         point,
         running_cluster: context.status.read(|status| status.cluster_id.clone()),
         // The task has already stored the last writes, so the plan needn't wait for snapshots that are under way.
         purpose: Purpose::Check,
         pinned,
         ..of_etcd(context, replaces, false)
-    }
+    })
 }
 
 /// The rules of a [`rewind`] while the user still chooses the state: the backups are also compared with the records.
@@ -69,7 +80,7 @@ pub(in crate::bootstrap) async fn earlier_state(
     point: RestorePoint,
     pinned: Option<PinnedPlan>,
 ) -> Result<Rules, RestoreError> {
-    let mut rules = rewind(context, point, pinned);
+    let mut rules = rewind(context, point, pinned)?;
     // A user who names a snapshot wants exactly that one, whichever cluster has stored it.
     if !matches!(rules.point, RestorePoint::Snapshot(_)) {
         rules.recorded = recorded(context).await?;

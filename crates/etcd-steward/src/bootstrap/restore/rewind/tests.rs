@@ -74,6 +74,17 @@ async fn states_that_the_backups_lack_are_refused() {
     }
 }
 
+/// The database may have authentication on, which the rewind must not switch off.
+#[tokio::test]
+async fn an_unreadable_database_fails_the_rehearsal() {
+    let volume = tempfile::tempdir().unwrap();
+    let context = member(volume.path());
+    fs::create_dir_all(context.data_dir.join("member/snap/db")).unwrap();
+    let check = check_rewind(context, backups("etcd36").store, RestorePoint::Revision(42), None).await;
+    let error = check.unwrap_err().to_string();
+    assert!(error.contains("read the database of"), "{error}");
+}
+
 /// Retention has deleted the delta snapshots between the two full snapshots.
 #[tokio::test]
 async fn a_time_between_two_full_snapshots_is_refused() {
