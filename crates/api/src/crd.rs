@@ -46,6 +46,7 @@ pub fn all() -> Vec<CustomResourceDefinition> {
                 .and_then(|fields| fields.get_mut("status"))
             {
                 visit(status, &drop_default);
+                foreign::add_scale_witness(status);
             }
         }
     }
@@ -154,6 +155,19 @@ mod tests {
                 "{kind} has {} rules",
                 rules.get()
             );
+        }
+    }
+
+    /// With `keepCRDs`, a policy of the chart refuses each Scale whose selector ends otherwise.
+    #[test]
+    fn the_selector_of_a_scale_ends_with_the_witness() {
+        let version = serde_json::json!(all()[0].spec.versions[0]);
+        let path = &version["subresources"]["scale"]["labelSelectorPath"];
+        assert_eq!(path, ".status.scaleSelector");
+        let status = &version["schema"]["openAPIV3Schema"]["properties"]["status"];
+        let default = status["properties"]["scaleSelector"]["default"].as_str().unwrap();
+        for selector in [default, foreign::scale_selector("main").as_str()] {
+            assert!(selector.ends_with(",!druidSchema"), "{selector}");
         }
     }
 

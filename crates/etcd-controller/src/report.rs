@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 use api::{
     capability::Capability,
     conditions::all_members_updated,
+    crd::foreign::scale_selector,
     etcd_version::MemberVersions,
     labels::annotation::OPERATION_RECONCILE,
     v1alpha1::{Condition, Etcd, EtcdMember},
@@ -16,7 +17,7 @@ use api::{
 use jiff::Timestamp;
 use k8s_openapi::{api::apps::v1::StatefulSet, apimachinery::pkg::apis::meta::v1::Time};
 use kube::{ResourceExt as _, runtime::controller::Action};
-use operator::{Context, cache::decoded};
+use operator::{Context, apply::Applier, cache::decoded};
 use serde_json::json;
 use service::{Reason as _, error_chain};
 use tracing::info;
@@ -50,6 +51,8 @@ use crate::{
     },
 };
 
+/// Writes the Scale's selector of an Etcd that is only watched. The usual field manager would remove its other fields.
+const SCALE_FIELD_MANAGER: &str = "etcd-controller-scale";
 const AWAITS_CONDITIONS: &str = "the spec is applied, and the conditions don't show that yet";
 
 /// The part of the status that describes the certificates.
@@ -68,7 +71,13 @@ pub(crate) async fn report(
     done: Executed,
 ) -> Result<Action, ReconcileError> {
     if let ReconcileMode::Watch(pause) = seen.mode {
-        // The status is left alone, like the objects. `execute` has written the condition `TakenOver`.
+        // The status is etcd-druid's, like the objects. `execute` has written the condition `TakenOver`. Autoscalers need
+        // the Scale's selector, which Druid's CRD takes from a field that etcd-druid doesn't know.
+        let status = json!({"scaleSelector": scale_selector(&seen.etcd.name_any())});
+        let applier = Applier::new(ctx.client().clone(), SCALE_FIELD_MANAGER);
+        applier
+            .apply_status(seen.etcd, &status, &["scaleSelector"])
+            .await?;
         return Ok(Action::requeue(pause));
     }
     let (etcd, is_due) = (seen.etcd, !matches!(seen.mode, ReconcileMode::Deferred));

@@ -27,7 +27,7 @@ use tokio::{io::AsyncWriteExt as _, process::Command};
 const CRD: &str = "etcds.druid.gardener.cloud";
 /// Stands for the fields of the spec that only Druid knows.
 const OPTION: &str = "max-txn-ops";
-/// Part of the messages of the admission policies.
+/// Part of the message of the admission policy.
 const REFUSAL: &str = "lacks Druid's fields";
 
 #[tokio::test]
@@ -55,10 +55,10 @@ async fn a_replaced_crd_is_completed_and_nothing_is_pruned() -> Result<()> {
             .await
     })
     .await?;
-    // The API server serves the complete CRD by now. A write to `scale` is only safe while the CRD doesn't change.
-    eventually(async || plane.kubectl("-n team scale etcd t1 --replicas=0").await).await?;
 
-    // Now under running controllers.
+    // Now under running controllers. Each write races with the replacement, and with the controller that completes the CRD.
+    replace_crd(&plane).await?;
+    eventually(async || plane.kubectl("-n team scale etcd t1 --replicas=0").await).await?;
     replace_crd(&plane).await?;
     eventually(async || {
         plane
@@ -80,6 +80,43 @@ async fn a_replaced_crd_is_completed_and_nothing_is_pruned() -> Result<()> {
     ensure!(spec["etcd"]["extraOptions"][OPTION] == "256", "{spec:#}");
     let labels = plane.kubectl(&format!("get crd {CRD} --show-labels")).await?;
     ensure!(labels.contains("protected=true"), "{labels}");
+    Ok(())
+}
+
+/// The API server's caches of the CRD, for pruning and for admission, differ for some milliseconds after each change.
+#[tokio::test]
+#[ignore = "needs kube-apiserver and helm"]
+async fn scaling_while_the_crd_changes_prunes_nothing() -> Result<()> {
+    let (plane, ns) = start("keepCRDs=true,scope.namespaces={team}").await?;
+    let (etcds, params) = (ns.api::<Etcd>(), PatchParams::default());
+    // The status of an earlier release, or of etcd-druid.
+    let status = Patch::Merge(json!({"status": {"selector": "a=b"}}));
+    etcds.patch_status("t1", &params, &status).await?;
+    replace_crd(&plane).await?;
+    wait_until_refused(&plane, "scale etcd t1 --replicas=3").await?;
+
+    let scale = async {
+        for replicas in [0, 1].into_iter().cycle() {
+            let patch = Patch::Merge(json!({"spec": {"replicas": replicas}}));
+            drop(etcds.patch_scale("t1", &params, &patch).await);
+        }
+    };
+    let change_crd = async {
+        for _ in 0..10 {
+            replace_crd(&plane).await?;
+            wait_until_refused(&plane, "scale etcd t1 --replicas=3").await?;
+            install_crds(&ns.client).await?;
+            let dry_run = "-n team scale etcd t1 --replicas=3 --dry-run=server";
+            eventually(async || plane.kubectl(dry_run).await).await?;
+        }
+        anyhow::Ok(())
+    };
+    tokio::select! {
+        () = Box::pin(scale) => {}
+        changed = Box::pin(change_crd) => changed?,
+    }
+    let spec = &stored(&plane).await?["spec"];
+    ensure!(spec["etcd"]["extraOptions"][OPTION] == "256", "{spec:#}");
     Ok(())
 }
 
@@ -106,10 +143,8 @@ async fn an_update_that_began_before_the_crd_was_completed_is_refused() -> Resul
     body.write_all(&vec![b' '; 2 << 20]).await?;
 
     install_crds(&ns.client).await?;
-    // Once both writes pass, the API server has the complete CRD for pruning and for admission.
-    for write in ["label etcd t1 a=b", "scale etcd t1 --replicas=3"] {
-        eventually(async || plane.kubectl(&format!("-n team {write} --dry-run=server")).await).await?;
-    }
+    // Once a write passes, the API server serves the complete CRD.
+    eventually(async || plane.kubectl("-n team label etcd t1 a=b --dry-run=server").await).await?;
     body.write_all(changed.to_string().as_bytes()).await?;
     drop(body);
 
@@ -182,6 +217,7 @@ async fn stored(plane: &ControlPlane) -> Result<Value> {
 /// Replaces labels, annotations and the schema, as Gardener does.
 async fn replace_crd(plane: &ControlPlane) -> Result<()> {
     let mut versions = json!(api::crd::all().swap_remove(0).spec.versions);
+    versions[0]["subresources"]["scale"]["labelSelectorPath"] = json!(".status.selector");
     let root = &mut versions[0]["schema"]["openAPIV3Schema"];
     remove_rules(root);
     for (parent, field) in [
@@ -189,6 +225,7 @@ async fn replace_crd(plane: &ControlPlane) -> Result<()> {
         ("/properties/spec/properties/etcd/properties", "extraOptions"),
         ("/properties/status/properties", "memberRefs"),
         ("/properties/status/properties", "recovery"),
+        ("/properties/status/properties", "scaleSelector"),
     ] {
         let fields = root.pointer_mut(parent).and_then(Value::as_object_mut);
         fields.and_then(|fields| fields.remove(field)).context(field)?;

@@ -42,6 +42,12 @@ fn is_compatible(key: &str, old: &Value, new: &Value) -> bool {
     let includes = |all: &Value, some: &Value| items(some).iter().all(|item| items(all).contains(item));
     match key {
         "required" => includes(old, new),
+        // Clients get the selector in the Scale, and don't see which field it is taken from.
+        "scale" if !old.is_null() => {
+            let is_kept = |path: &&str| old[*path] == new[*path];
+            ["specReplicasPath", "statusReplicasPath"].iter().all(is_kept)
+                && new["labelSelectorPath"].is_string()
+        }
         "enum" | "pattern" => new.is_null() || (!old.is_null() && includes(new, old)),
         _ if key.starts_with("max") => new.is_null() || (!old.is_null() && new.as_f64() >= old.as_f64()),
         _ if key.starts_with("min") => new.as_f64() <= old.as_f64(),

@@ -6,6 +6,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 
 use super::root;
+use crate::labels;
 
 /// The field that shows that nothing was pruned from an object. It has a default, so the schema that would prune the
 /// others also decides on this one, and no reader or admission policy can be out of date.
@@ -27,6 +28,23 @@ pub(super) fn add_witness(root: &mut JSONSchemaProps) {
     root.properties
         .get_or_insert_default()
         .insert(WITNESS.to_owned(), witness);
+}
+
+/// The value of `status.scaleSelector`.
+///
+/// Admission sees only a Scale of a write to the subresource `scale`. So its selector is the witness there: it ends with a
+/// term for a label that no pod has. etcd-druid's CRD takes the selector from `status.selector`, which lacks that term.
+pub fn scale_selector(etcd: &str) -> String {
+    format!("{},!{WITNESS}", labels::selector(&labels::of_member_pods(etcd)))
+}
+
+/// Gives `status.scaleSelector` a default, so that an Etcd can be scaled whichever operator or release has written its status.
+/// A default can't name the Etcd, so it selects no pod.
+pub(super) fn add_scale_witness(status: &mut JSONSchemaProps) {
+    let fields = status.properties.as_mut();
+    if let Some(selector) = fields.and_then(|fields| fields.get_mut("scaleSelector")) {
+        selector.default = Some(JSON(format!("{WITNESS},!{WITNESS}").into()));
+    }
 }
 
 /// Whether the objects of a CRD have the [`WITNESS`].

@@ -94,7 +94,7 @@ const POD_ADDRESS_VALIDITY: SignedDuration = SignedDuration::from_secs(90);
     scale(
         spec_replicas_path = ".spec.replicas",
         status_replicas_path = ".status.replicas",
-        label_selector_path = ".status.selector"
+        label_selector_path = ".status.scaleSelector"
     ),
     printcolumn(
         name = "Quorate",

@@ -77,6 +77,20 @@ async fn without_the_label_druid_only_looks() {
 }
 
 #[tokio::test]
+async fn autoscalers_get_a_selector_whichever_operator_runs_the_cluster() {
+    let own = Server::new();
+    own.put::<Etcd>(etcd("main", 1));
+    for server in [own, cluster("etcd-wrapper:v0.7.0", 1)] {
+        after(&server, &json!({})).await;
+        let status = server.get::<Etcd>("main").unwrap().status.unwrap();
+        assert_eq!(
+            status.scale_selector,
+            Some(api::crd::foreign::scale_selector("main"))
+        );
+    }
+}
+
+#[tokio::test]
 async fn obstacles_are_named_and_prevent_all_writes() {
     let fresh = json!([{"type": "Ready", "status": "True", "lastUpdateTime": Timestamp::now()}]);
     for (patch, text) in [

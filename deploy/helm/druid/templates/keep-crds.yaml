@@ -4,7 +4,6 @@
 {{- end }}
 {{- $ctx := dict "root" $ "name" "keep-crds" }}
 {{- $name := include "druid.clusterRole" $ctx }}
-{{- $message := "the CRD lacks Druid's fields, and this write would delete them" }}
 # The etcd-controller completes the CRDs that etcd-druid has too.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -39,41 +38,14 @@ spec:
     - apiGroups: [druid.gardener.cloud]
       apiVersions: [v1alpha1]
       operations: [CREATE, UPDATE, DELETE]
-      resources: [etcds, etcds/status, etcdopstasks, etcdopstasks/status, etcdcopybackupstasks, etcdcopybackupstasks/status]
+      resources: [etcds, etcds/scale, etcds/status, etcdopstasks, etcdopstasks/status, etcdcopybackupstasks, etcdcopybackupstasks/status]
       scope: "*"
   validations:
-  - expression: "has(dyn(oldObject == null ? object : oldObject).druidSchema)"
+  # A Scale lacks that field. Its selector ends with this term only if Druid's CRD has served the request.
+  - expression: >-
+      request.kind.kind == 'Scale'
+      ? dyn(oldObject).?status.?selector.orValue('').endsWith(',!druidSchema')
+      : has(dyn(oldObject == null ? object : oldObject).druidSchema)
     reason: Forbidden
-    message: "{{ $message }}: try again, the etcd-controller completes the CRD"
----
-# A Scale lacks `druidSchema`, so this policy looks at the CRD. The API server caches that twice, for admission and for
-# pruning, and a request that races with a change of the CRD can pass. So the message advises against a retry.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata:
-  name: {{ $name }}-scale
-  labels: {{- include "druid.labels" $ctx | nindent 4 }}
-spec:
-  policyName: {{ $name }}-scale
-  validationActions: [Deny]
-  paramRef: {name: etcds.druid.gardener.cloud, parameterNotFoundAction: Allow}
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata:
-  name: {{ $name }}-scale
-  labels: {{- include "druid.labels" $ctx | nindent 4 }}
-spec:
-  failurePolicy: Fail
-  paramKind: {apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition}
-  matchConstraints:
-    matchPolicy: Equivalent
-    namespaceSelector: {}
-    objectSelector: {}
-    resourceRules:
-    - {apiGroups: [druid.gardener.cloud], apiVersions: [v1alpha1], operations: [UPDATE], resources: [etcds/scale], scope: "*"}
-  validations:
-  - expression: params.spec.versions.exists(version, has(version.schema.openAPIV3Schema.properties.druidSchema))
-    reason: Forbidden
-    message: "{{ $message }}: instead of scaling again, patch spec.replicas"
+    message: "the CRD lacks Druid's fields, and this write would delete them: try again, the etcd-controller completes the CRD"
 {{- end }}

@@ -88,12 +88,8 @@ async fn scales() -> Result<()> {
         let api: Api<Etcd> = Api::namespaced(client, &namespace);
         let etcd = serde_json::from_value(json!({"metadata": {"name": "main"}, "spec": {"replicas": 1}}))?;
         api.create(&PostParams::default(), &etcd).await?;
-        let selector = api::labels::selector(&api::labels::of_component(
-            "main",
-            api::labels::component::STATEFUL_SET,
-            "main",
-        ));
-        let status = json!({"status": {"replicas": 1, "selector": selector}});
+        let selector = api::crd::foreign::scale_selector("main");
+        let status = json!({"status": {"replicas": 1, "scaleSelector": selector}});
         // Where Druid is installed, it writes the status too.
         eventually_within(support::CRD_UPDATE_TIMEOUT, async || {
             api.patch_status("main", &PatchParams::default(), &Patch::Merge(&status))

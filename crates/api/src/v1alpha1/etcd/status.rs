@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`,
-/// `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `intendedMembers`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`,
+/// `etcd`, `lastOperation`, `lastErrors`, `selector`, `scaleSelector`, `memberRefs`, `intendedMembers`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`,
 /// `takeoverAwaitsUpgradeConsent`, `retained`),
 /// opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one
 /// condition), custodian (all others).
@@ -79,9 +79,13 @@ pub struct EtcdStatus {
     /// Whether all members serve their peers with TLS.
     #[serde(rename = "peerUrlTLSEnabled")]
     pub peer_url_tls_enabled: Option<bool>,
-    /// Selects the pods of the members, for the scale subresource.
+    /// Selects the pods of the members.
     #[schemars(length(max = 1024))]
     pub selector: Option<String>,
+    /// Selects the same pods, for the scale subresource. Its last term excludes no pod, and shows that the CRD has Druid's
+    /// fields. The default selects no pod.
+    #[schemars(length(max = 1024))]
+    pub scale_selector: Option<String>,
     /// The result of joining an existing cluster.
     pub bootstrap_with_existing_cluster: Option<BootstrapWithExistingClusterStatus>,
     /// Members that serve, of those wanted: `2/3`.
