@@ -1,8 +1,11 @@
 //! What all pods that run the steward's image have in common. Pure.
 
+use std::collections::BTreeMap;
+
+use api::labels::annotation::{SAFE_TO_EVICT, SAFE_TO_EVICT_LOCAL_VOLUMES};
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, EnvVar, LocalObjectReference, Pod, PodSecurityContext, PodSpec, SeccompProfile,
-    SecurityContext,
+    SecurityContext, Volume,
 };
 
 /// User and group of all containers, unless they run as root.
@@ -110,4 +113,22 @@ pub fn pull_secrets<'a>(
         }
     }
     all
+}
+
+/// Whether cluster-autoscaler keeps the node of a pod, whatever its disruption budget allows. Karpenter looks neither at
+/// volumes nor at these annotations, so Druid gives such a pod `karpenter.sh/do-not-disrupt`.
+pub fn keeps_its_node(annotations: &BTreeMap<String, String>, pod: &PodSpec) -> bool {
+    let listed = annotations
+        .get(SAFE_TO_EVICT_LOCAL_VOLUMES)
+        .map_or("", String::as_str);
+    let would_be_lost = |volume: &Volume| {
+        let folder = volume.empty_dir.as_ref();
+        let is_on_disk = folder.is_some_and(|folder| folder.medium.as_deref() != Some("Memory"));
+        (is_on_disk || volume.host_path.is_some()) && listed.split(',').all(|name| name != volume.name)
+    };
+    match annotations.get(SAFE_TO_EVICT).map(String::as_str) {
+        Some("true") => false,
+        Some("false") => true,
+        _ => pod.volumes.iter().flatten().any(would_be_lost),
+    }
 }

@@ -1,7 +1,10 @@
 //! The Job of a task, for which the test creates pods and reports their state.
 
 use anyhow::ensure;
-use api::v1alpha1::{EtcdOpsTask, TaskState};
+use api::{
+    labels::annotation::DO_NOT_DISRUPT,
+    v1alpha1::{EtcdOpsTask, TaskState},
+};
 use e2e::{TestNamespace, simulation::ETCD, tasks::task};
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -20,6 +23,10 @@ async fn compact_in_pods(ns: &TestNamespace, names: &[&str]) -> anyhow::Result<A
         .wait_until("compact-worker", "be created", |_: &Job| true)
         .await?;
     let (pods, mut pod) = (ns.api::<Pod>(), json!(job.spec)["template"].take());
+    ensure!(
+        pod["metadata"]["annotations"][DO_NOT_DISRUPT] == "true",
+        "Karpenter would evict it"
+    );
     for name in names {
         pod["metadata"]["name"] = json!(name);
         pods.create(&PostParams::default(), &serde_json::from_value(pod.clone())?)

@@ -150,6 +150,9 @@ keys! {
     /// mounted files at once.
     MOUNTS_CHANGED_AT = "druid.gardener.cloud/mounts-changed-at",
         on "member's pod", by [EtcdController], for [Kubernetes];
+    /// Shows that the pod's annotation `karpenter.sh/do-not-disrupt` is Druid's. Any other is left as it is.
+    SPARED = "druid.gardener.cloud/spared",
+        on "member's pod", by [EtcdController], for [EtcdController];
     /// When the requested size last changed.
     RESIZED_AT = "druid.gardener.cloud/resized-at",
         on "member's claim", by [EtcdController], for [Custodian];
@@ -202,3 +205,5 @@ pub const OPERATION_DROP_OLD_CA: &str = "drop-old-ca";
 pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 /// On pods: the volumes on the node that don't keep the cluster autoscaler from evicting them.
 pub const SAFE_TO_EVICT_LOCAL_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
+/// On pods: `true` keeps Karpenter from evicting them.
+pub const DO_NOT_DISRUPT: &str = "karpenter.sh/do-not-disrupt";

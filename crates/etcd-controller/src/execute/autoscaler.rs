@@ -1,9 +1,12 @@
-//! Lets cluster-autoscaler remove the node of a member that a disruption budget protects.
+//! Lets cluster-autoscaler remove the node of a member that a disruption budget protects, and keeps Karpenter from removing
+//! the nodes that cluster-autoscaler keeps.
 //!
-//! The autoscaler keeps each node with a pod that has an `emptyDir` on disk or a `hostPath`, unless an annotation of
+//! cluster-autoscaler keeps each node with a pod that has an `emptyDir` on disk or a `hostPath`, unless an annotation of
 //! the pod lists those volumes. This module calls that annotation a *permit*. A single member must not have one, and
-//! the pod template must not depend on the number of members, so running pods are annotated. See
-//! docs/design/0004-disruption-budget.md.
+//! the pod template must not depend on the number of members, so running pods are annotated. Karpenter's annotation
+//! follows from the others, and changes in the same write. See docs/design/0004-disruption-budget.md.
+
+use std::collections::BTreeMap;
 
 use api::{labels::annotation, v1alpha1::Etcd};
 use k8s_openapi::{
@@ -15,7 +18,7 @@ use k8s_openapi::{
     apimachinery::pkg::util::intstr::IntOrString,
 };
 use kube::{Client, ResourceExt as _};
-use operator::RequestError;
+use operator::{RequestError, pod::keeps_its_node};
 use serde_json::json;
 use service::error_chain;
 use tracing::warn;
@@ -33,27 +36,46 @@ use crate::{
     },
 };
 
-/// For each Etcd, the resource version of its StatefulSet when all pods were last found annotated. Pods aren't cached,
-/// but a new one changes the status of the StatefulSet, so they are only read after such a change.
+type Annotations = BTreeMap<String, String>;
+
+/// The annotations that this module writes.
+const KEYS: [&str; 3] = [
+    annotation::SAFE_TO_EVICT_LOCAL_VOLUMES,
+    annotation::DO_NOT_DISRUPT,
+    annotation::SPARED,
+];
+
+/// For each Etcd, the resource version of its StatefulSet when all pods were last found annotated, and whether they got
+/// permits. Pods aren't cached, but a new one changes the status of the StatefulSet, so they are only read after such a
+/// change.
 #[derive(Default)]
-pub(crate) struct EvictionPermits(PerEtcd<Option<String>>);
+pub(crate) struct EvictionPermits(PerEtcd<(Option<String>, bool)>);
 
 impl EvictionPermits {
-    /// Annotates the pods while their budget allows an eviction. A failure is only logged: at worst, a node stays.
+    /// Annotates the pods while their budget allows an eviction, or can't protect them. In between, the budget itself holds
+    /// both autoscalers back. A failure is only logged, because it must not hold up the reconcile.
     pub(crate) async fn give(&self, ctx: StepContext<'_>, etcd: &Etcd) {
-        let (Some(set), Some(budget)) = (ctx.caches.stateful_set(etcd), ctx.caches.disruption_budget(etcd))
-        else {
+        let Some(set) = ctx.caches.stateful_set(etcd).filter(|set| replicas(set) > 0) else {
             return;
         };
-        let (uid, version) = (etcd.uid().unwrap_or_default(), set.resource_version());
-        if !may_lose_a_pod(etcd, &set, &budget) || self.0.get(&uid).as_ref() == Some(&version) {
+        let budget = ctx.caches.disruption_budget(etcd);
+        let is_unprotected = budget.is_none() || joins(etcd);
+        let gives_permits = budget.is_some_and(|budget| may_lose_a_pod(etcd, &set, &budget));
+        let (uid, state) = (
+            etcd.uid().unwrap_or_default(),
+            (set.resource_version(), gives_permits),
+        );
+        if !(gives_permits || is_unprotected) || self.0.get(&uid).as_ref() == Some(&state) {
             return;
         }
-        match annotate_pods(ctx.client(), etcd, &set).await {
-            Ok(()) => self.0.set(&uid, version),
+        match annotate_pods(ctx.client(), etcd, &set, gives_permits).await {
+            Ok(()) => self.0.set(&uid, state),
             Err(error) => {
                 let error = error_chain(&error);
-                warn!(error, "cluster-autoscaler may keep the nodes of the members");
+                warn!(
+                    error,
+                    "failed to tell autoscalers whether the members' nodes may go"
+                );
             }
         }
     }
@@ -68,30 +90,71 @@ impl EvictionPermits {
 pub(crate) async fn withdraw_permits(client: &Client, etcd: &Etcd) -> Result<(), RequestError> {
     for pod in list_pods(client, etcd).await? {
         if has_permit(etcd, &pod) {
-            annotate(client, &pod, None).await?;
+            let mut wanted = pod.annotations().clone();
+            wanted.remove(annotation::SAFE_TO_EVICT_LOCAL_VOLUMES);
+            annotate(client, &pod, wanted).await?;
         }
     }
     Ok(())
 }
 
-async fn annotate_pods(client: &Client, etcd: &Etcd, set: &StatefulSet) -> Result<(), RequestError> {
+async fn annotate_pods(
+    client: &Client,
+    etcd: &Etcd,
+    set: &StatefulSet,
+    gives_permits: bool,
+) -> Result<(), RequestError> {
     let counted = set.status.as_ref().map_or(0, |status| status.replicas);
     for pod in read_pods(client, etcd, replicas(set), counted).await? {
-        if let Some(volumes) = missing_permit(&pod) {
-            annotate(client, &pod, Some(&volumes)).await?;
+        let mut wanted = pod.annotations().clone();
+        if let Some(volumes) = missing_permit(&pod).filter(|_| gives_permits) {
+            wanted.insert(annotation::SAFE_TO_EVICT_LOCAL_VOLUMES.to_owned(), volumes);
         }
+        annotate(client, &pod, wanted).await?;
     }
     Ok(())
 }
 
-/// A pod that is gone meanwhile needs nothing.
-async fn annotate(client: &Client, pod: &Pod, volumes: Option<&str>) -> Result<(), RequestError> {
-    let annotations = json!({annotation::SAFE_TO_EVICT_LOCAL_VOLUMES: volumes});
-    let fields = json!({"metadata": {"annotations": annotations}});
-    match patch(client, pod, &fields, "annotate a pod for cluster-autoscaler").await {
+/// Gives a pod the `wanted` annotations, and what follows from them for Karpenter. A pod that is gone meanwhile needs
+/// nothing.
+async fn annotate(client: &Client, pod: &Pod, mut wanted: Annotations) -> Result<(), RequestError> {
+    tell_karpenter(pod, &mut wanted);
+    let changed = KEYS
+        .into_iter()
+        .filter(|key| wanted.get(*key) != pod.annotations().get(*key));
+    let changed: BTreeMap<_, _> = changed.map(|key| (key, wanted.get(key))).collect();
+    if changed.is_empty() {
+        return Ok(());
+    }
+    let fields = json!({"metadata": {"annotations": changed}});
+    match patch(client, pod, &fields, "annotate a pod for autoscalers").await {
         Err(error) if error.is_not_found() => Ok(()),
         result => result,
     }
+}
+
+/// Adds or removes Karpenter's annotation, unless it is somebody else's. Its value can't show that, because Karpenter
+/// wants `true`, so Druid's comes with a second annotation.
+fn tell_karpenter(pod: &Pod, annotations: &mut Annotations) {
+    let is_marked = annotations.remove(annotation::SPARED).is_some();
+    let found = annotations.get(annotation::DO_NOT_DISRUPT);
+    if found.is_some_and(|value| !is_marked || value != "true") {
+        return;
+    }
+    annotations.remove(annotation::DO_NOT_DISRUPT);
+    if pod
+        .spec
+        .as_ref()
+        .is_some_and(|spec| keeps_its_node(annotations, spec))
+    {
+        for key in [annotation::DO_NOT_DISRUPT, annotation::SPARED] {
+            annotations.insert(key.to_owned(), "true".to_owned());
+        }
+    }
+}
+
+fn joins(etcd: &Etcd) -> bool {
+    etcd.spec.etcd.bootstrap_with_existing_cluster.is_some()
 }
 
 /// Whether the budget allows an eviction, and can be trusted to protect the quorum.
@@ -101,9 +164,8 @@ async fn annotate(client: &Client, pod: &Pod, volumes: Option<&str>) -> Result<(
 fn may_lose_a_pod(etcd: &Etcd, set: &StatefulSet, budget: &PodDisruptionBudget) -> bool {
     let ready = set.status.as_ref().and_then(|status| status.ready_replicas);
     let needed = budget.spec.as_ref().and_then(|spec| spec.min_available.as_ref());
-    let joins = etcd.spec.etcd.bootstrap_with_existing_cluster.is_some();
     etcd.spec.replicas > 1
-        && !joins
+        && !joins(etcd)
         && matches!(needed, Some(IntOrString::Int(needed)) if ready > Some(*needed))
 }
 

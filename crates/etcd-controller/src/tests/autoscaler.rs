@@ -1,4 +1,5 @@
-//! The pods of several members tell cluster-autoscaler that Druid's volumes on the node are no reason to keep it.
+//! The pods of several members tell cluster-autoscaler that Druid's volumes on the node are no reason to keep it. All
+//! pods whose node it keeps tell Karpenter to do the same.
 
 use k8s_openapi::api::core::v1::Pod;
 
@@ -40,6 +41,11 @@ fn report_pods(server: &Server, pods: u32, ready: u32) {
 fn permit(server: &Server, ordinal: u32) -> Option<String> {
     let pod: Pod = server.get(&format!("main-{ordinal}")).unwrap();
     pod.annotations().get(KEY).cloned()
+}
+
+fn for_karpenter(server: &Server) -> Option<String> {
+    let pod: Pod = server.get("main-0").unwrap();
+    pod.annotations().get(annotation::DO_NOT_DISRUPT).cloned()
 }
 
 /// Takes three members down to one, and calls `check` after each reconcile.
@@ -84,6 +90,45 @@ async fn only_druids_own_volumes_of_several_members_are_listed() {
         }
         assert_eq!(template(&server), before, "pods would be replaced");
     }
+}
+
+#[tokio::test]
+async fn karpenter_spares_the_pods_that_cluster_autoscaler_spares() {
+    let local = json!({"backup": {"store": {"provider": "Local", "container": "bkp", "prefix": "p"}}});
+    let cache = json!([{"name": "cache", "emptyDir": {}}]);
+    let listed = json!({"volumes": cache, "annotations": {KEY: "druid-bin,druid-temp,cache"}});
+    let annotated = |key: &str, value: &str| json!({"annotations": {key: value}});
+    for (members, spec, expected) in [
+        (1, json!({}), Some("true")),
+        (3, json!({}), None),
+        (3, local, Some("true")),
+        (3, json!({"volumes": cache}), Some("true")),
+        (3, listed, None),
+        (3, annotated(annotation::SAFE_TO_EVICT, "false"), Some("true")),
+        (1, annotated(annotation::SAFE_TO_EVICT, "true"), None),
+        (1, annotated(annotation::DO_NOT_DISRUPT, "false"), Some("false")),
+        (3, annotated(annotation::DO_NOT_DISRUPT, "true"), Some("true")),
+    ] {
+        let server = running(members, &spec).await;
+        let before = template(&server);
+        step(&server, &Arc::default()).await;
+        assert_eq!(for_karpenter(&server).as_deref(), expected, "{members} {spec}");
+        assert_eq!(template(&server), before, "pods would be replaced");
+    }
+}
+
+#[tokio::test]
+async fn karpenter_spares_a_member_for_as_long_as_it_has_no_budget() {
+    let server = running(3, &json!({})).await;
+    let spared = json!({annotation::DO_NOT_DISRUPT: "true", annotation::SPARED: "true"});
+    server.patch::<Pod>("main-0", &json!({"metadata": {"annotations": spared}}));
+    step(&server, &Arc::default()).await;
+    assert_eq!(for_karpenter(&server), None, "it was the only member once");
+    let has_budget = || server.get::<PodDisruptionBudget>("main").is_some();
+    scale_in(&server, || {
+        assert!(has_budget() || for_karpenter(&server).is_some())
+    })
+    .await;
 }
 
 /// Otherwise, a volume that is added to the template would keep the nodes again.

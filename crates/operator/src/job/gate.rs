@@ -1,10 +1,13 @@
 //! The last step before a Job is created. It looks at the finished Job, because that is built from a spec and from Secrets
 //! which the etcd-controller may have refused, or hasn't seen yet.
 
-use api::{Namespaced, conditions::policy_met, gardener::TO_STORES, v1alpha1::UnknownStoreProvider};
+use api::{
+    Namespaced, conditions::policy_met, gardener::TO_STORES, labels::annotation::DO_NOT_DISRUPT,
+    v1alpha1::UnknownStoreProvider,
+};
 use k8s_openapi::api::{
     batch::v1::Job,
-    core::v1::{PodSpec, ServiceAccount},
+    core::v1::{PodSpec, PodTemplateSpec, ServiceAccount},
 };
 use kube::{Api, ResourceExt as _};
 use service::Reason;
@@ -13,6 +16,7 @@ use crate::{
     account,
     additions::AdditionError,
     platform::Platform,
+    pod::keeps_its_node,
     policy::{Policy, Refusal, Review, Violations},
     request::{RequestError, request_error},
     runtime::Context,
@@ -110,11 +114,28 @@ pub(super) async fn admit(
             .get_or_insert_default();
         account::add_identity_labels(labels, found.annotations());
     }
+    if let Some(spec) = &mut job.spec {
+        spare(&mut spec.template);
+    }
     let job = context
         .platform
         .adapt_job(&context.client, job, context.policy.is_restricted())
         .await?;
     Ok(Admitted { job, violations })
+}
+
+/// Has Karpenter wait for the end of the Job if cluster-autoscaler does. This comes after the review, because the policy
+/// would take the annotation for a tenant's.
+fn spare(template: &mut PodTemplateSpec) {
+    let metadata = template.metadata.get_or_insert_default();
+    let annotations = metadata.annotations.get_or_insert_default();
+    let is_spared = template
+        .spec
+        .as_ref()
+        .is_some_and(|pod| keeps_its_node(annotations, pod));
+    if is_spared && !annotations.contains_key(DO_NOT_DISRUPT) {
+        annotations.insert(DO_NOT_DISRUPT.to_owned(), "true".to_owned());
+    }
 }
 
 fn review_pod(review: &mut Review<'_>, pod: &PodSpec, platform: &Platform, default_image: &str) {
@@ -162,5 +183,29 @@ fn check_account(
         // The Job would wait, and run as any account that gets this name.
         None if policy.is_restricted() => Err(JobError::NoAccount(name.to_owned())),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::labels::annotation::SAFE_TO_EVICT;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn karpenter_waits_for_a_job_unless_its_user_says_otherwise() {
+        for (annotations, expected) in [
+            (json!({}), Some("true")),
+            (json!({SAFE_TO_EVICT: "true"}), None),
+            (json!({DO_NOT_DISRUPT: "30m"}), Some("30m")),
+        ] {
+            let pod = json!({"containers": [], "volumes": [{"name": "scratch", "emptyDir": {}}]});
+            let template = json!({"metadata": {"annotations": annotations}, "spec": pod});
+            let mut template: PodTemplateSpec = from_value(template).unwrap();
+            spare(&mut template);
+            let found = template.metadata.unwrap().annotations.unwrap();
+            assert_eq!(found.get(DO_NOT_DISRUPT).map(String::as_str), expected);
+        }
     }
 }
