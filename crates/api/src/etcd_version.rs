@@ -1,12 +1,23 @@
 //! Versions of etcd: those that images have in their tags, and those that members report.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, ops::RangeInclusive, sync::Arc};
 
 use kube::ResourceExt as _;
 
 use crate::{
     image::repository_and_tag,
     v1alpha1::{Etcd, EtcdMember, EtcdMemberStatus},
+};
+
+/// The minor versions that Druid's tests run with. docs/reference/versions.md lists them.
+pub const TESTED_RELEASES: RangeInclusive<EtcdVersion> = EtcdVersion {
+    major: 3,
+    minor: 5,
+    patch: None,
+}..=EtcdVersion {
+    major: 3,
+    minor: 7,
+    patch: None,
 };
 
 /// Major, minor and patch version.
@@ -50,6 +61,11 @@ impl EtcdVersion {
     /// The minor version, such as 3.6 for 3.6.16.
     pub fn release(self) -> Self {
         Self { patch: None, ..self }
+    }
+
+    /// Whether its minor version is one of the [`TESTED_RELEASES`].
+    pub fn is_tested(self) -> bool {
+        TESTED_RELEASES.contains(&self.release())
     }
 
     /// The minor version after this one.

@@ -222,6 +222,9 @@ pub struct StewardConfig {
     /// Whether `/snapshot/full` is served without a client certificate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub anonymous_snapshots: bool,
+    /// Whether no steward ends a lock-out through the Raft log.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stays_locked_out: bool,
     /// `spec.etcd.authentication`.
     pub authentication: Option<bool>,
 }

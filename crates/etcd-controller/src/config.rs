@@ -35,6 +35,9 @@ pub struct Config {
     /// How often all Secrets of each Etcd and its EtcdUsers are read again, such as `45s`. Each time costs a request for each
     /// Secret. At least ten seconds. Default: every 30 minutes, and when members report a change.
     pub secret_check_interval: Option<kube::core::Duration>,
+    /// With `spec.etcd.authentication: true`, stewards that etcd has locked out make their user through the Raft log, without a
+    /// login. A change restarts the stewards, but no etcd.
+    pub end_lock_outs: bool,
     /// The default of `spec.backup.startEmptyIfDataLost` for Etcds without a store.
     pub start_empty_without_store: bool,
     /// Stewards take a full snapshot for anybody who reaches them, within a rate limit. Gardener calls without a certificate.
@@ -61,6 +64,7 @@ impl Default for Config {
             max_concurrent_rollouts: 10,
             protect_secrets: false,
             secret_check_interval: None,
+            end_lock_outs: true,
             remove_old_members: false,
             start_empty_without_store: false,
             anonymous_snapshots: false,

@@ -97,6 +97,7 @@ async fn wanted_target<'a>(
     }
     cluster.steward.anonymous_snapshots = ctx.config.anonymous_snapshots && has_store;
     cluster.steward.snapshot_leases = ctx.config.snapshot_leases && has_store;
+    cluster.steward.stays_locked_out = !ctx.config.end_lock_outs;
     let defaults = pod_defaults(ctx.operator, ctx.caches, etcd, &cluster).await?;
     *cluster = cluster.on_platform(&ctx.operator.platform, defaults);
     Ok(match switch {

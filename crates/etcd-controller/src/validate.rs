@@ -185,6 +185,7 @@ fn steward_options(etcd: &Etcd) -> StewardOptions {
         otlp_endpoint: None,
         anonymous_snapshots: false,
         snapshot_leases: false,
+        stays_locked_out: false,
         authentication: config.authentication,
         backup,
         defragmentation_schedule: portable(config.defragmentation_schedule.as_ref()),

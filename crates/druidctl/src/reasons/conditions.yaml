@@ -141,7 +141,7 @@ sections:
     with: "False"
     passing: never
     meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
-    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart."
+    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart. If Druid refuses that, set `spec.etcd.authSecretRef`."
   - reasons: [StewardDown]
     with: "False"
     passing: always
@@ -910,7 +910,7 @@ sections:
     with: "False"
     passing: never
     meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
-    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart."
+    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart. If Druid refuses that, set `spec.etcd.authSecretRef`."
 
 - title: BackupVerified of an EtcdMember
   subject: Member
@@ -1005,7 +1005,7 @@ sections:
     with: "False"
     passing: never
     meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
-    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart."
+    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart. If Druid refuses that, set `spec.etcd.authSecretRef`."
   - reasons: [EtcdUnreachable]
     with: "False"
     passing: always

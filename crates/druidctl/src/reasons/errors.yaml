@@ -74,7 +74,7 @@ sections:
   - reasons: [LockedOut]
     passing: never
     meaning: etcd answers, but accepts no login of Druid with the role `root`.
-    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart."
+    next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart. If Druid refuses that, set `spec.etcd.authSecretRef`."
   - reasons: [LoginRefused]
     passing: never
     meaning: etcd refuses the login that the spec gives. The stewards go on with an earlier one.

@@ -352,6 +352,8 @@ pub struct StewardOptions {
     pub anonymous_snapshots: bool,
     /// Whether the stewards renew the Leases of the snapshots, wherever they report.
     pub snapshot_leases: bool,
+    /// Whether the stewards may not end a lock-out through the Raft log.
+    pub stays_locked_out: bool,
     pub authentication: Option<bool>,
     pub backup: BackupSpec,
     pub defragmentation_schedule: Option<CronSchedule>,

@@ -1,6 +1,6 @@
 //! Who gets access to an Etcd's stewards and Secrets.
 
-use api::steward::custom_tls;
+use api::steward::{FILE, custom_tls};
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 
 use super::*;
@@ -31,6 +31,22 @@ async fn a_grant_lasts_as_long_as_its_local_store() {
         reconcile(&server, "main", Config::default()).await.unwrap();
         assert_eq!(server.get::<Role>(GRANT).is_some(), is_granted);
         assert_eq!(server.get::<RoleBinding>(GRANT).is_some(), is_granted);
+    }
+}
+
+/// A steward restarts when its file changes.
+#[tokio::test]
+async fn the_stewards_file_mentions_lock_outs_only_if_they_are_not_to_be_ended() {
+    let switched_off = Config {
+        end_lock_outs: false,
+        ..Config::default()
+    };
+    for (config, expected) in [(Config::default(), false), (switched_off, true)] {
+        let server = Server::new();
+        server.put::<Etcd>(etcd("main", 1));
+        reconcile(&server, "main", config).await.unwrap();
+        let files = server.get::<ConfigMap>("main-config").unwrap().data.unwrap();
+        assert_eq!(files[FILE].contains("staysLockedOut"), expected);
     }
 }
 

@@ -1,5 +1,5 @@
-//! Requests to the peer port of the steward's own member. etcd checks only the peer certificate there, and no users, so
-//! these requests work during a lock-out.
+//! Requests to the peer port of a member. etcd checks only the peer certificate there, and no users, so these requests
+//! work during a lock-out.
 
 use std::{io, sync::Arc};
 
@@ -69,12 +69,20 @@ impl PeerPort {
             Member(PbMember {
                 id: listed.id,
                 name: listed.name,
+                peer_ur_ls: listed.peer_urls,
                 client_ur_ls: listed.client_urls,
                 is_learner: listed.is_learner,
                 ..PbMember::default()
             })
         };
         Ok(listed.into_iter().map(member).collect())
+    }
+
+    /// The version of the etcd that listens at a peer URL. etcd doesn't name its cluster in this answer.
+    pub async fn version_at(connector: &Connector, url: &str) -> io::Result<String> {
+        let port = Self::new(connector, url, String::new()).await?;
+        let (_, body) = port.send("GET /version", "", &[]).await?;
+        Ok(serde_json::from_str::<Versions>(&body)?.etcdserver)
     }
 
     /// Has the member with this ID propose an entry for the Raft log. As with any proposal, the entry may get lost. `version`
@@ -95,8 +103,19 @@ impl PeerPort {
             .map(drop)
     }
 
-    /// Sends a request, and returns the body of the answer. It uses HTTP/1.0, so that the body isn't chunked.
+    /// Sends a request, and returns the body of the answer. Fails if another cluster answers.
     async fn request(&self, line: &str, headers: &str, body: &[u8]) -> io::Result<String> {
+        let (head, body) = self.send(line, headers, body).await?;
+        let own = format!("{CLUSTER_HEADER}: {}", self.cluster_id);
+        if !head.lines().any(|header| header.eq_ignore_ascii_case(&own)) {
+            let address = &self.address;
+            return Err(io::Error::other(format!("another cluster answers at {address}")));
+        }
+        Ok(body)
+    }
+
+    /// Sends a request, and returns the head and the body of the answer. It uses HTTP/1.0, so that the body isn't chunked.
+    async fn send(&self, line: &str, headers: &str, body: &[u8]) -> io::Result<(String, String)> {
         let (address, length) = (&self.address, body.len());
         let head = format!("{line} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n{headers}\r\n");
         let request = [head.as_bytes(), body].concat();
@@ -116,11 +135,7 @@ impl PeerPort {
                 body.trim()
             )));
         }
-        let own = format!("{CLUSTER_HEADER}: {}", self.cluster_id);
-        if !head.lines().any(|header| header.eq_ignore_ascii_case(&own)) {
-            return Err(io::Error::other(format!("another cluster answers at {address}")));
-        }
-        Ok(body.to_owned())
+        Ok((head.to_owned(), body.to_owned()))
     }
 }
 
@@ -132,9 +147,19 @@ async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &[u8
     let (mut reader, mut answer) = (BufReader::new(stream.take(MAX_ANSWER)), String::new());
     while reader.read_line(&mut answer).await? > 0 && !answer.ends_with("\r\n\r\n") {}
     if answer.split(' ').nth(1) != Some(NO_CONTENT) {
-        reader.read_line(&mut answer).await?;
+        // The version has no line end, but is short enough to come with its length.
+        let length = answer
+            .lines()
+            .find_map(|header| header.strip_prefix("Content-Length: ")?.parse::<u64>().ok());
+        let mut body = reader.take(length.unwrap_or(MAX_ANSWER));
+        body.read_line(&mut answer).await?;
     }
     Ok(answer)
+}
+
+#[derive(Deserialize)]
+struct Versions {
+    etcdserver: String,
 }
 
 #[derive(Deserialize)]
@@ -142,6 +167,8 @@ struct ListedMember {
     id: u64,
     #[serde(default)]
     name: String,
+    #[serde(default, rename = "peerURLs")]
+    peer_urls: Vec<String>,
     #[serde(default, rename = "clientURLs")]
     client_urls: Vec<String>,
     #[serde(default, rename = "isLearner")]

@@ -24,6 +24,8 @@ const MAX_FILE_BYTES: u64 = 4096;
 pub struct StewardUser {
     /// `spec.etcd.authentication`.
     pub authentication: Option<bool>,
+    /// Whether the administrator forbids making this user without a login.
+    pub stays_locked_out: bool,
     /// The folder of the Secret.
     pub secret: PathBuf,
     pub volume: Option<PathBuf>,

@@ -107,6 +107,7 @@ fn connector(setup: &Setup) -> anyhow::Result<Connector> {
         auth: Some(setup.args.steward_tls.clone()),
         user: StewardUser {
             authentication: setup.config.authentication,
+            stays_locked_out: setup.config.stays_locked_out,
             secret: setup.args.steward_tls.clone(),
             volume: Some(setup.args.volume.clone()),
             ..StewardUser::default()

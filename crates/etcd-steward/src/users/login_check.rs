@@ -11,7 +11,7 @@ use etcd_storage::auth::Accounts;
 use tokio::{task::spawn_blocking, time::Instant};
 use tracing::warn;
 
-use super::access::Access;
+use super::{access::Access, unlock::Refusal};
 use crate::{
     etcd::logins::Logins,
     member::{MemberContext, is_ready},
@@ -27,6 +27,8 @@ pub(super) struct LoginCheck {
     last: Option<Evaluation>,
     /// The reason of the present refusal, and when that began.
     refusal: Option<(&'static str, Instant)>,
+    /// Why the last attempt to end the present lock-out wasn't made.
+    pub(super) unlock_refusal: Option<Refusal>,
 }
 
 /// The access that `logins` give to a database with `accounts`.
@@ -96,7 +98,9 @@ impl LoginCheck {
     /// Sets `LoginAccepted` to false once a refusal has lasted for [`REPORT_AFTER`], and removes it when the refusal
     /// ends.
     fn report(&mut self, context: &MemberContext, access: &Access) {
-        let Some((reason, message)) = describe(context, access) else {
+        self.unlock_refusal
+            .take_if(|_| !matches!(access, Access::LockedOut(_)));
+        let Some((reason, message)) = describe(context, access, self.unlock_refusal.as_ref()) else {
             self.refusal = None;
             context.status.remove_condition(condition::LOGIN_ACCEPTED);
             return;
@@ -121,7 +125,11 @@ impl LoginCheck {
 }
 
 /// The reason and the message of `LoginAccepted`. `None` if nobody has to act.
-fn describe(context: &MemberContext, access: &Access) -> Option<(&'static str, String)> {
+fn describe(
+    context: &MemberContext,
+    access: &Access,
+    unlock_refusal: Option<&Refusal>,
+) -> Option<(&'static str, String)> {
     let authentication = context.connector.user.authentication;
     let has_foreign_voters = super::require_no_foreign_voters(context).is_err();
     let remedy = match authentication {
@@ -142,6 +150,13 @@ fn describe(context: &MemberContext, access: &Access) -> Option<(&'static str, S
             Some((condition::LOGIN_REFUSED, message))
         }
         Access::LockedOut(why) => {
+            let remedy = match Refusal::of_own_member(context).as_ref().or(unlock_refusal) {
+                Some(refusal) if !has_foreign_voters => format!(
+                    "Druid doesn't make its user without a login, because {refusal}. Name a Secret with the login of a \
+                     user that has the role root in spec.etcd.authSecretRef"
+                ),
+                _ => remedy.to_owned(),
+            };
             let message =
                 format!("etcd has authentication on, and refuses each login of Druid ({why}): {remedy}");
             Some((condition::LOCKED_OUT, message))

@@ -195,7 +195,7 @@ impl AuthSwitch {
             return Ok(());
         }
         if may_unlock(&self.others.read(context).await) {
-            Box::pin(unlock(context, accounts, password)).await?;
+            self.logins.unlock_refusal = Box::pin(unlock(context, accounts, password)).await?;
         }
         sleep(UNLOCK_INTERVAL).await;
         Ok(())

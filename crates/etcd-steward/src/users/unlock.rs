@@ -7,18 +7,22 @@
 //! - The changes go through the Raft log, so all members apply them at the same index, and none restarts. An edit of
 //!   the databases would let members disagree on whether a write is permitted.
 //! - Only the stewards' own user changes, and only in a cluster without foreign voters.
+//! - Nothing is proposed unless each member runs a tested minor version of etcd. The format of the entries isn't
+//!   documented, and one that a later etcd misreads would be committed on all members.
 //!
 //! # Example
 //!
 //! Somebody deletes the stewards' user with `etcdctl`, and no other login works. A steward lists the members at its own
-//! member's peer port, and finds no foreign voter. It proposes two entries in the name of `root`: add the user with the
-//! password from the Secret, and grant it the role `root`. If a proposal is lost, the next check of the database finds
-//! the user still incomplete, and proposes what is missing.
+//! member's peer port, and finds no foreign voter, and only etcd 3.6. It proposes two entries in the name of `root`: add
+//! the user with the password from the Secret, and grant it the role `root`. If a proposal is lost, the next check of the
+//! database finds the user still incomplete, and proposes what is missing.
 
 use std::io;
 
-use api::steward::auth::STEWARD;
+use api::{etcd_version::EtcdVersion, steward::auth::STEWARD};
+use etcd_client::Member;
 use etcd_storage::auth::{Accounts, ROOT};
+use futures::future::join_all;
 use prost::Message;
 use tokio::task::spawn_blocking;
 use tracing::warn;
@@ -32,14 +36,78 @@ use crate::{
     member::{MemberContext, foreign_voters},
 };
 
-/// Proposes the changes after which the stewards' user has the role `root` and `password`. A proposal may be lost, so
-/// only the database shows whether they were applied.
+/// Why the steward doesn't end a lock-out. The text continues "because".
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("the administrator has switched endLockOuts off")]
+    SwitchedOff,
+    #[error("that isn't tested with etcd {version}, which {member} runs")]
+    Untested { member: String, version: EtcdVersion },
+    #[error("the version of etcd is unknown until {0} runs")]
+    UnknownVersion(String),
+}
+
+impl Refusal {
+    /// The refusal that the steward knows without a request.
+    pub(super) fn of_own_member(context: &MemberContext) -> Option<Self> {
+        if context.connector.user.stays_locked_out {
+            return Some(Self::SwitchedOff);
+        }
+        let version = context.etcd.version().borrow().clone();
+        Self::of_version(&context.member.name, &version)
+    }
+
+    /// The refusal for the other `listed` members. Learners apply the entries too, and so does a member that is down. One
+    /// that has never started has no version yet.
+    async fn of_other_members(context: &MemberContext, listed: &[Member]) -> Option<Self> {
+        let mut refusals = Vec::new();
+        for member in listed {
+            if member.name() != context.member.name && !member.client_urls().is_empty() {
+                refusals.push(async move {
+                    let version = version_of(context, member).await;
+                    Self::of_version(member.name(), &version.unwrap_or_default())
+                });
+            }
+        }
+        join_all(refusals).await.into_iter().flatten().next()
+    }
+
+    fn of_version(member: &str, version: &str) -> Option<Self> {
+        let member = member.to_owned();
+        match EtcdVersion::parse(version) {
+            Some(version) if version.is_tested() => None,
+            Some(version) => Some(Self::Untested { member, version }),
+            None => Some(Self::UnknownVersion(member)),
+        }
+    }
+}
+
+/// The version of a member's etcd. Its record counts only if it doesn't answer, because a steward that is locked out can't
+/// update the version there.
+async fn version_of(context: &MemberContext, member: &Member) -> Option<String> {
+    for url in member.peer_urls() {
+        if let Ok(version) = Box::pin(PeerPort::version_at(&context.connector, url)).await {
+            return Some(version);
+        }
+    }
+    let record = context.kubernetes.as_ref()?.member(member.name()).await;
+    record.ok()??.status?.etcd_version
+}
+
+/// Proposes the changes after which the stewards' user has the role `root` and `password`, or returns why it mustn't. A
+/// proposal may be lost, so only the database shows whether they were applied.
 pub(super) async fn unlock(
     context: &MemberContext,
     accounts: &Accounts,
     password: Password<'_>,
-) -> Result<(), UsersError> {
-    let (port, own_id) = own_port(context).await?;
+) -> Result<Option<Refusal>, UsersError> {
+    if let Some(refusal) = Refusal::of_own_member(context) {
+        return Ok(Some(refusal));
+    }
+    let (port, own_id, listed) = own_port(context).await?;
+    if let Some(refusal) = Refusal::of_other_members(context, &listed).await {
+        return Ok(Some(refusal));
+    }
     let mut hash = String::new();
     if let Password::Set(password) = password {
         let (user, password) = (context.connector.user.clone(), password.to_owned());
@@ -55,12 +123,12 @@ pub(super) async fn unlock(
             proposed.map_err(UsersError::Unlock)?;
         }
     }
-    Ok(())
+    Ok(None)
 }
 
-/// Returns this member's peer port and member ID. Fails if the cluster has foreign voters. The members are listed at
-/// the peer port, because the list behind the member's status needs a login, and may be stale.
-async fn own_port(context: &MemberContext) -> Result<(PeerPort, u64), UsersError> {
+/// Returns this member's peer port, its ID, and all members. Fails if the cluster has foreign voters. The members are
+/// listed at the peer port, because the list behind the member's status needs a login, and may be stale.
+async fn own_port(context: &MemberContext) -> Result<(PeerPort, u64, Vec<Member>), UsersError> {
     let unknown = |what| UsersError::Unlock(io::Error::other(format!("{what} isn't known")));
     let cluster_id = match context.status.read(|status| status.cluster_id.clone()) {
         None => context.identity().recorded_cluster(&context.volume)?,
@@ -79,7 +147,8 @@ async fn own_port(context: &MemberContext) -> Result<(PeerPort, u64), UsersError
             }
             Ok((port, listed)) => {
                 let own = listed.iter().find(|member| member.name() == context.member.name);
-                return Ok((port, own.ok_or_else(|| unknown("the ID of the member"))?.id()));
+                let own_id = own.ok_or_else(|| unknown("the ID of the member"))?.id();
+                return Ok((port, own_id, listed));
             }
             Err(error) => failure = UsersError::Unlock(error),
         }
@@ -182,4 +251,27 @@ struct UserGrantRole {
     name: String,
     #[prost(string, tag = "2")]
     role: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_tested_minor_versions_get_proposals() {
+        for (version, expected) in [
+            ("3.5.16", ""),
+            ("3.7.99", ""),
+            ("3.4.37", "that isn't tested with etcd 3.4.37, which t1-1 runs"),
+            (
+                "3.8.0-alpha.0",
+                "that isn't tested with etcd 3.8.0, which t1-1 runs",
+            ),
+            ("4.6.0", "that isn't tested with etcd 4.6.0, which t1-1 runs"),
+            ("", "the version of etcd is unknown until t1-1 runs"),
+        ] {
+            let refusal = Refusal::of_version("t1-1", version).map(|refusal| refusal.to_string());
+            assert_eq!(refusal.unwrap_or_default(), expected);
+        }
+    }
 }

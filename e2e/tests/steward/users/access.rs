@@ -296,6 +296,25 @@ async fn one_field_ends_a_lock_out_of_etcd_3_7() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+async fn a_lock_out_lasts_until_a_login_is_given_if_the_administrator_says_so() -> anyhow::Result<()> {
+    let mut rig = Rig::start(Setup::single()).await?;
+    let mut client = rig.client().await?;
+    client.user_add("root", "secret", None).await?;
+    client.user_grant_role("root", "root").await?;
+    client.auth_enable().await?;
+    rig.members[0].set_steward_password("own")?;
+    rig.change_steward(json!({"authentication": true, "staysLockedOut": true}))?;
+    rig.restart_stewards()?;
+    rig.wait_for_condition("LoginAccepted", "endLockOuts").await?;
+    // Longer than the pause between two attempts.
+    sleep(Duration::from_secs(5)).await;
+    ensure!(log_in(&rig, STEWARD, "own").await.is_err(), "the user was made");
+
+    rig.members[0].set_etcd_user("root", "secret")?;
+    wait_for_steward(&rig, "own").await.map(drop)
+}
+
+#[tokio::test]
 async fn the_users_of_both_etcds_work_during_a_join() -> anyhow::Result<()> {
     let mut old = Rig::start_with_authentication(Setup::without_backups(1, "3.6")).await?;
     switch_on(&mut old, "of old")?;

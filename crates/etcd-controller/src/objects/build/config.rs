@@ -84,6 +84,7 @@ fn steward(cluster: &ValidatedCluster, layout: &Layout) -> StewardConfig {
         // Reports in Leases imply them, and the key would only restart the stewards.
         snapshot_leases: options.snapshot_leases && !layout.member_objects.are_leases(),
         anonymous_snapshots: options.anonymous_snapshots,
+        stays_locked_out: options.stays_locked_out,
         authentication: options.authentication,
     }
 }
