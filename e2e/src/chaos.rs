@@ -173,10 +173,10 @@ impl Run {
             .wait_for_writes(1)
             .await
             .context("the mistake has stopped the cluster")?;
-        // The preflight pod keeps a bad template away from the members. An eviction bypasses it, so that the fault also
-        // meets a rollout that has stalled with a member down.
+        // The preflight pod keeps a bad template away from the members. It is skipped, so that the fault also meets a
+        // rollout that has stalled with a member down.
         if matches!(mistake, Mistake::CpuRequest) && self.writer.voters().len() >= 3 {
-            self.inject(Fault::Evict(2)).await?;
+            self.ns.skip_preflight(ETCD).await?;
             sleep(REACTION_TIME).await;
         }
         self.inject(fault).await?;

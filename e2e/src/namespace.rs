@@ -246,9 +246,7 @@ impl TestNamespace {
     /// Waits until the preflight pod can't pull its image, and forces that template on a member. Returns the member's name.
     pub async fn force_missing_image(&self, etcd: &str) -> anyhow::Result<String> {
         self.wait_for_error(etcd, "can't pull image").await?;
-        self.api::<Pod>()
-            .delete(&format!("{etcd}-1"), &DeleteParams::default())
-            .await?;
+        self.skip_preflight(etcd).await?;
         let begun = Instant::now();
         loop {
             if let Some(pod) = self.pods(etcd).await?.iter().find(|pod| lacks_image(pod)) {
@@ -259,9 +257,20 @@ impl TestNamespace {
         }
     }
 
+    /// Has the latest edit of an Etcd rolled out untried.
+    pub async fn skip_preflight(&self, etcd: &str) -> anyhow::Result<()> {
+        let generation = self.api::<Etcd>().get(etcd).await?.metadata.generation;
+        let generation = generation.context("no generation")?.to_string();
+        self.annotate(etcd, annotation::SKIP_PREFLIGHT, &generation).await
+    }
+
     /// Sets the operation annotation of an Etcd.
     pub async fn request_operation(&self, etcd: &str, operation: &str) -> anyhow::Result<()> {
-        let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::OPERATION: operation}}}));
+        self.annotate(etcd, annotation::OPERATION, operation).await
+    }
+
+    async fn annotate(&self, etcd: &str, key: &str, value: &str) -> anyhow::Result<()> {
+        let patch = Patch::Merge(json!({"metadata": {"annotations": {key: value}}}));
         self.api::<Etcd>()
             .patch(etcd, &PatchParams::default(), &patch)
             .await?;

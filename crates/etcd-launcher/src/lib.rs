@@ -17,7 +17,7 @@ pub mod launcher;
 mod metrics;
 pub mod probes;
 mod reaper;
-pub mod rehearsal;
+pub mod preflight;
 mod watchdog;
 
 /// Ends the kubelet's part of the hosts file. The rest is the steward's.

@@ -3,7 +3,7 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::{Parser, Subcommand};
-use etcd_launcher::{install, launcher, rehearsal};
+use etcd_launcher::{install, launcher, preflight};
 use tracing::level_filters::LevelFilter;
 
 /// Runs etcd as the steward beside it asks, and answers the probes of the etcd container.
@@ -21,7 +21,7 @@ enum Command {
     /// Run etcd as the steward beside it asks. The entry point of the etcd container.
     Run(launcher::Args),
     /// Start an etcd without data or peers, to see whether it accepts its options.
-    Rehearse(rehearsal::Args),
+    Preflight(preflight::Args),
     /// Do nothing for a time. It keeps the pods of druidctl running, whose images have no `sleep`.
     Sleep { seconds: u64 },
 }
@@ -37,7 +37,7 @@ async fn main() -> ExitCode {
 async fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Install(args) => install::run(&args, "etcd-launcher"),
-        Command::Rehearse(args) => rehearsal::run(args).await,
+        Command::Preflight(args) => preflight::run(args).await,
         Command::Sleep { seconds } => {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
             Ok(())

@@ -34,7 +34,7 @@ fn is_ready(pod: &Pod) -> bool {
         .any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
-/// The image of a new template doesn't exist, and a pod is deleted: one member is down, and the others are left alone. A third template
+/// The image of a new template doesn't exist, and the preflight is skipped: one member is down, and the others are left alone. A third template
 /// reaches the broken one first, and no restart changes the membership.
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
@@ -93,6 +93,28 @@ async fn a_template_is_corrected_while_a_member_is_broken() -> anyhow::Result<()
             "{victim} was broken: {order:?}, {events:?}"
         );
         writer.stop_and_check().await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn an_only_member_that_is_evicted_comes_back_without_the_edit_that_failed_its_preflight()
+-> anyhow::Result<()> {
+    run("withheld", |ns| async move {
+        let mut manifest = etcd("t1", 1, &json!({}));
+        ns.start_etcd(&manifest).await?;
+        manifest["spec"]["etcd"] = json!({"image": "localhost/etcd:missing"});
+        ns.apply::<Etcd>(&manifest).await?;
+        ns.wait_for_error("t1", "can't pull image").await?;
+
+        let evicted = ns.api::<Pod>().get("t1-0").await?.uid();
+        ensure!(ns.evict("t1-0").await?, "the eviction was refused");
+        ns.wait_until_replaced("t1-0", evicted).await?;
+        let etcd = ns.wait_for_error("t1", "can't pull image").await?;
+        let rollback = etcd.status.and_then(|status| status.rollback);
+        ensure!(rollback.is_none(), "the member got the edit: {rollback:?}");
+        Ok(())
     })
     .await
 }

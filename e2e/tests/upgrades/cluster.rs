@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use api::v1alpha1::{Etcd, TaskState};
+use api::{
+    steward::PROBATION_FILE,
+    v1alpha1::{Etcd, TaskState},
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use e2e::{
     TestNamespace,
@@ -22,7 +25,7 @@ use testkit::{age, proxy::LinkMode, writer::Writer};
 use tokio::time::sleep;
 
 /// How long pods are watched that must not restart.
-const QUIET: Duration = Duration::from_secs(10);
+pub(crate) const QUIET: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -112,10 +115,10 @@ impl Cluster {
             .flatten()
             .map(|container| container.container_id)
             .collect();
-        Ok(json!([
-            ids,
-            self.ns.api::<ConfigMap>().get("t1-config").await?.data
-        ]))
+        let config = self.ns.api::<ConfigMap>().get("t1-config").await?;
+        let mut files = config.data.unwrap_or_default();
+        files.remove(PROBATION_FILE);
+        Ok(json!([ids, files]))
     }
 
     pub(crate) async fn begin_task(&self) -> Result<()> {

@@ -2,6 +2,7 @@
 //! needs the dev cluster alone.
 
 mod cluster;
+mod failed_edits;
 
 use std::path::Path;
 
@@ -11,7 +12,10 @@ use futures::future::try_join_all;
 use testkit::machine::execute;
 use tokio::sync::Barrier;
 
-use self::cluster::{Cluster, Kind};
+use self::{
+    cluster::{Cluster, Kind},
+    failed_edits::Failure,
+};
 
 const KINDS: [Kind; 6] = [
     Kind::Single,
@@ -58,16 +62,31 @@ async fn from_the_last_release_and_back() -> Result<()> {
     upgrade_from(LAST_RELEASE, &[&KINDS[..], &LATER_KINDS].concat()).await
 }
 
+#[tokio::test]
+#[ignore = "replaces Druid in the dev cluster"]
+async fn with_edits_that_have_failed() -> Result<()> {
+    let failures = [Failure::Blocked, Failure::RolledBack];
+    let all = &Barrier::new(failures.len());
+    let scenarios = failures.map(|failure| run("failed", move |ns| failed_edits::scenario(ns, failure, all)));
+    starting_on(LAST_RELEASE, scenarios).await
+}
+
 async fn upgrade_from(release: &'static str, kinds: &[Kind]) -> Result<()> {
     let all = &Barrier::new(kinds.len());
+    let scenarios = kinds
+        .iter()
+        .map(|&kind| run("upgrade", move |ns| scenario(ns, kind, release, all)));
+    starting_on(release, scenarios).await
+}
+
+/// Installs a release, runs the scenarios side by side, and leaves today's Druid installed.
+async fn starting_on(
+    release: &str,
+    scenarios: impl IntoIterator<Item = impl Future<Output = Result<()>>>,
+) -> Result<()> {
     let result = async {
         script("releases/install.sh", &[release]).await?;
-        try_join_all(
-            kinds
-                .iter()
-                .map(|&kind| run("upgrade", move |ns| scenario(ns, kind, release, all))),
-        )
-        .await
+        try_join_all(scenarios).await
     };
     let result = result.await;
     result.and(script("install.sh", &[]).await)

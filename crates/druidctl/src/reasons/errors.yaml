@@ -133,7 +133,7 @@ sections:
     next: Correct the spec, or the policy or quota that the message names.
   - reasons: [RolloutBlocked]
     passing: never
-    meaning: "Outdated pods or volumes, or a lost volume, aren't replaced: for 45 seconds, a member has had a fault or requests have failed; or for five minutes, a pod hasn't become ready; or the preflight pod fails. Or the change was [rolled back](../usage/rollouts.md#when-a-change-doesnt-work). The message has the cause and its remedy. To give a broken pod the new template all the same, delete it."
+    meaning: "Outdated pods or volumes, or a lost volume, aren't replaced: for 45 seconds, a member has had a fault or requests have failed; or for five minutes, a pod hasn't become ready; or the preflight pod fails. Or the change was [rolled back](../usage/rollouts.md#when-a-change-doesnt-work). The message has the cause and its remedy."
   - reasons: [UnknownVoter]
     passing: never
     meaning: etcd has a voter that isn't a member of this Etcd.

@@ -528,7 +528,7 @@ async fn without_a_way_back_the_preflight_pod_starts_etcd() {
     let command =
         json!(cluster.server.get::<Pod>("main-preflight"))["spec"]["containers"][0]["command"].to_string();
     assert!(
-        command.contains("rehearse") && command.contains("/mnt/jwt/key"),
+        command.contains("--options=") && command.contains("/mnt/jwt/key"),
         "{command}"
     );
 }

@@ -3,6 +3,7 @@
 use std::{
     fs,
     path::Path,
+    process::Output,
     time::{Duration, Instant},
 };
 
@@ -13,11 +14,12 @@ use nix::{
 };
 use serde_json::json;
 use testkit::{
-    machine::{free_port, write_kubeconfig},
+    machine::{built_binary, free_port, tool, write_kubeconfig},
     member::Member,
     rig::{Rig, Setup},
     steps::install_fake_etcd,
 };
+use tokio::process::Command;
 
 /// How long a validation waits for another process that has the database open.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -288,5 +290,39 @@ async fn an_interrupted_first_start_is_not_damage() -> anyhow::Result<()> {
     ensure!(failed.exists(), "no start failed");
     let log = rig.members[0].launcher_log();
     ensure!(log.contains("cannot fetch cluster info"), "{log}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_preflight_fails_with_the_error_of_etcd_about_an_option() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let preflight = async |token: &str| -> anyhow::Result<Output> {
+        let url = || free_port().map(|port| format!("http://127.0.0.1:{port}"));
+        let client_url = url()?;
+        let options = json!({
+            "listen-peer-urls": url()?,
+            "listen-client-urls": client_url,
+            "advertise-client-urls": client_url,
+            "auth-token": token,
+        });
+        let output = Command::new(built_binary("etcd-launcher")?)
+            .args(["preflight", "--options", &options.to_string(), "--folder"])
+            .arg(folder.path())
+            .arg(format!("--etcd-health=127.0.0.1:{}", free_port()?))
+            .env("PATH", tool("etcd-3.6")?)
+            .output();
+        Ok(output.await?)
+    };
+
+    let accepted = preflight("simple").await?;
+    ensure!(accepted.status.success(), "{accepted:?}");
+    let refused = preflight("jwt,sign-method=HS256,priv-key=/missing").await?;
+    let errors = String::from_utf8_lossy(&refused.stderr);
+    let verdict = errors.lines().last().unwrap_or_default();
+    ensure!(
+        !refused.status.success() && verdict.contains("etcd doesn't start with its options"),
+        "{errors}"
+    );
+    ensure!(fs::read_dir(folder.path())?.count() == 0, "its data is left");
     Ok(())
 }

@@ -72,7 +72,7 @@ fn replace_commands(spec: &mut PodSpec, options: Option<&Map<String, Value>>) {
             (ETCD_CONTAINER, None) => vec!["etcd".to_owned(), "--version".to_owned()],
             (ETCD_CONTAINER, Some(options)) => vec![
                 format!("{}/etcd-launcher", path::BIN),
-                "rehearse".to_owned(),
+                "preflight".to_owned(),
                 literal(&format!("--options={}", json!(options))),
                 format!("--folder={}", path::DATA),
                 format!("--etcd-health=127.0.0.1:{}", port::ETCD_METRICS),
