@@ -135,6 +135,12 @@ pub mod auth {
     pub const USERNAME: &str = "etcd-username";
     /// Key for the password in `spec.etcd.authSecretRef`.
     pub const PASSWORD: &str = "etcd-password";
+    /// Key for the value that [`USERNAME`] had before a change, until a steward reports that it can do without.
+    pub const PREVIOUS_USERNAME: &str = "previous-etcd-username";
+    /// Key for the password of [`PREVIOUS_USERNAME`].
+    pub const PREVIOUS_PASSWORD: &str = "previous-etcd-password";
+    /// Key for the ID by which a steward reports that. It changes with the login of `spec.etcd.authSecretRef`.
+    pub const PREVIOUS_ID: &str = "previous-etcd-login-id";
     /// Key for the password of [`STEWARD`].
     pub const STEWARD_PASSWORD: &str = "steward-password";
 

@@ -169,6 +169,11 @@ pub struct EtcdMemberStatus {
     /// Hash of the stewards' Secret, as the pod has it. When it changes, the etcd-controller checks that Secret.
     #[schemars(length(max = 128))]
     pub observed_secret_hash: Option<String>,
+    /// The ID of the previous login of `spec.etcd.authSecretRef` in the stewards' Secret, once the steward gets in without it.
+    /// The etcd-controller then removes that login.
+    #[serde(rename = "supersededLoginID")]
+    #[schemars(length(max = 128))]
+    pub superseded_login_id: Option<String>,
     /// Whether this member's steward takes the cluster's backups.
     pub backup_owner: Option<bool>,
     /// What the member decided when it was started for the first time.

@@ -904,7 +904,7 @@ sections:
   - reasons: [LoginRefused]
     with: "False"
     passing: never
-    meaning: The steward goes on with an earlier login. A member with a new volume doesn't have that one.
+    meaning: The steward goes on with an earlier login. That is lost if the Secret `<etcd>-steward-tls` is deleted.
     next: Correct `spec.etcd.authSecretRef` or its Secret, or set `spec.etcd.authentication` to true.
   - reasons: [LockedOut]
     with: "False"

@@ -61,6 +61,11 @@ pub(crate) fn steward_tls(
 ) -> Secret {
     let mut data = tls_data(ca, certified);
     data.extend(tls.steward.clone());
+    data.extend(
+        existing
+            .and_then(|existing| previous_login(tls, existing))
+            .unwrap_or_default(),
+    );
     let is_needed = etcd.spec.etcd.authentication == Some(true);
     let password = existing.and_then(|secret| text(secret, auth::STEWARD_PASSWORD));
     if let Some(password) = password.or_else(|| is_needed.then(new_password)) {
@@ -70,6 +75,31 @@ pub(crate) fn steward_tls(
         );
     }
     secret(etcd, component::STEWARD_TLS, names::steward_tls_secret, data)
+}
+
+/// The entries for the last login of `spec.etcd.authSecretRef` that has worked, while the present one isn't known to. A
+/// wrong edit would stop the backups otherwise.
+///
+/// Without such entries, the login in the `existing` Secret is the one that works. Each change gets another ID, so that a
+/// report about an earlier login can't remove the entries.
+fn previous_login(tls: &Tls, existing: &Secret) -> Option<SecretData> {
+    let login = |data: &SecretData, user: &str, password: &str| {
+        Some((data.get(user)?.clone(), data.get(password)?.clone()))
+    };
+    let data = existing.data.as_ref()?;
+    let before = login(data, auth::USERNAME, auth::PASSWORD);
+    let wanted = login(&tls.steward, auth::USERNAME, auth::PASSWORD);
+    let id = text(existing, auth::PREVIOUS_ID).filter(|id| !tls.superseded_logins.contains(id));
+    let kept = login(data, auth::PREVIOUS_USERNAME, auth::PREVIOUS_PASSWORD).filter(|_| id.is_some());
+    let id = id.filter(|_| before == wanted).unwrap_or_else(new_password);
+    let (user, password) = kept
+        .or(before)
+        .filter(|previous| Some(previous) != wanted.as_ref())?;
+    Some(SecretData::from([
+        (auth::PREVIOUS_USERNAME.to_owned(), user),
+        (auth::PREVIOUS_PASSWORD.to_owned(), password),
+        (auth::PREVIOUS_ID.to_owned(), ByteString(id.into_bytes())),
+    ]))
 }
 
 /// The client certificate with which users call the stewards.

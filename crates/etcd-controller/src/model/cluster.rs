@@ -221,6 +221,8 @@ pub struct Tls {
     /// What only the stewards may read: their certificates, and the name and password of etcd's root user, under the
     /// keys of [`api::steward::auth`].
     pub steward: SecretData,
+    /// The IDs of the previous logins that stewards report not to need any more.
+    pub superseded_logins: Vec<String>,
     /// Whether a renewal keeps the content of the stewards' Secret, because a source Secret is incomplete.
     pub keeps_steward_secret: bool,
 }

@@ -1,9 +1,13 @@
 //! Who gets access to an Etcd's stewards and Secrets.
 
-use api::steward::{FILE, custom_tls};
-use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
+use api::steward::{FILE, auth, custom_tls};
+use k8s_openapi::{
+    ByteString,
+    api::rbac::v1::{Role, RoleBinding},
+};
 
 use super::*;
+use crate::certificates::secrets::text;
 
 #[tokio::test]
 async fn the_stewards_get_the_allowed_names() {
@@ -32,6 +36,40 @@ async fn a_grant_lasts_as_long_as_its_local_store() {
         assert_eq!(server.get::<Role>(GRANT).is_some(), is_granted);
         assert_eq!(server.get::<RoleBinding>(GRANT).is_some(), is_granted);
     }
+}
+
+#[tokio::test]
+async fn the_last_login_that_has_worked_stays_in_the_secret_until_another_does() {
+    let (server, mut manifest) = (Server::new(), etcd("main", 1));
+    manifest["spec"]["etcd"]["authSecretRef"] = json!({"name": "root"});
+    server.put::<Etcd>(manifest);
+    let stored = |key: &str| text(&server.get::<Secret>("main-steward-tls").unwrap(), key);
+    let previous_after = async |password: &str| {
+        let [user, password] = ["root", password].map(|value| ByteString(value.into()));
+        let data = json!({"username": user, "password": password});
+        server.put::<Secret>(json!({"metadata": {"name": "root", "namespace": "ns"}, "data": data}));
+        reconcile(&server, "main", Config::default()).await.unwrap();
+        stored(auth::PREVIOUS_PASSWORD)
+    };
+    let report = |id: Option<String>| {
+        let status = json!({"id": "a1", "clusterID": "c1", "supersededLoginID": id});
+        server.patch::<EtcdMember>("main-0", &json!({"status": status}));
+    };
+    assert_eq!(previous_after("first").await, None);
+    assert_eq!(previous_after("wrong").await.as_deref(), Some("first"));
+    let of_wrong = stored(auth::PREVIOUS_ID);
+    assert_eq!(previous_after("wrong").await.as_deref(), Some("first"));
+    assert_eq!(stored(auth::PREVIOUS_ID), of_wrong, "each reconcile would write");
+    assert_eq!(previous_after("second").await.as_deref(), Some("first"));
+    report(of_wrong);
+    assert_eq!(previous_after("second").await.as_deref(), Some("first"));
+    report(stored(auth::PREVIOUS_ID));
+    assert_eq!(previous_after("second").await, None);
+    assert_eq!(previous_after("third").await.as_deref(), Some("second"));
+    assert_eq!(previous_after("second").await, None, "the edit was taken back");
+
+    server.patch::<Etcd>("main", &json!({"spec": {"etcd": {"authSecretRef": null}}}));
+    assert_eq!(previous_after("unused").await.as_deref(), Some("second"));
 }
 
 /// A steward restarts when its file changes.

@@ -1,4 +1,4 @@
-//! The logins that a steward can try: those that the spec gives, and earlier ones that its volume has kept.
+//! The logins that a steward can try: those that the spec gives, and earlier ones that its Secret or its volume has kept.
 
 use std::path::Path;
 
@@ -22,7 +22,7 @@ pub struct Logins {
 }
 
 impl Logins {
-    /// The logins that a member with a new volume has too.
+    /// The logins that the spec gives now. The others last only until one of these works.
     pub fn of_spec(&self) -> impl Iterator<Item = &Login> {
         self.own.iter().chain(&self.named).chain(&self.certificate)
     }
@@ -54,11 +54,12 @@ impl Connector {
 
     fn password_logins(&self) -> Logins {
         let own = self.user.wanted_password();
+        let kept = self.previous_login().into_iter().chain(self.user.kept_logins());
         Logins {
             own: own.map(|password| Login::password(auth::STEWARD, password)),
             named: self.named_login().ok().flatten(),
             certificate: None,
-            kept: self.user.kept_logins(),
+            kept: kept.collect(),
         }
     }
 
@@ -79,15 +80,32 @@ impl Connector {
 
     /// The login of `spec.etcd.authSecretRef`.
     pub fn named_login(&self) -> Result<Option<Login>, EtcdError> {
-        let Some(folder) = self.auth.as_ref().filter(|_| self.has_named_user()) else {
+        self.login_in(auth::USERNAME, auth::PASSWORD)
+    }
+
+    /// The login that `spec.etcd.authSecretRef` had before its last change, until the present one is known to work.
+    pub fn previous_login(&self) -> Option<Login> {
+        self.login_in(auth::PREVIOUS_USERNAME, auth::PREVIOUS_PASSWORD)
+            .ok()
+            .flatten()
+    }
+
+    /// The ID by which the steward reports that it doesn't need the [previous login](Self::previous_login).
+    pub fn previous_login_id(&self) -> Option<String> {
+        std::fs::read_to_string(self.auth.as_ref()?.join(auth::PREVIOUS_ID)).ok()
+    }
+
+    /// The login under these keys of the Secret.
+    fn login_in(&self, user: &str, password: &str) -> Result<Option<Login>, EtcdError> {
+        let Some(folder) = self.auth.as_ref().filter(|folder| folder.join(user).exists()) else {
             return Ok(None);
         };
-        let read = |key| {
+        let read = |key: &str| {
             let path = folder.join(key);
             let text = std::fs::read(&path).and_then(|bytes| saved_text::decode(&bytes));
             text.map_err(|source| EtcdError::Credentials { path, source })
         };
-        let (user, password) = (read(auth::USERNAME)?, read(auth::PASSWORD)?);
+        let (user, password) = (read(user)?, read(password)?);
         // Spaces may be part of a password.
         let password = password.trim_matches(['\r', '\n']);
         Ok(Some(Login::password(saved_text::trim(&user), password)))

@@ -1,10 +1,10 @@
 //! The stewards' own user in etcd, whose password comes from a Secret.
 //!
 //! The volume keeps the password that its database accepts. So whatever becomes of the Secret or the Etcd, the steward
-//! can still log in, and set the new password. The volume keeps the accepted login of `spec.etcd.authSecretRef` for the
-//! same reason.
+//! can still log in, and set the new password. That password is Druid's own, and opens only this database. One that a user
+//! has given may open more, so it is never written there.
 
-use std::{io, path::PathBuf};
+use std::{fs, io, path::PathBuf};
 
 use api::steward::auth::{STEWARD, STEWARD_PASSWORD};
 use etcd_backup::etcd::Login;
@@ -16,8 +16,9 @@ use crate::volume::{self, VolumeError};
 
 /// The bcrypt cost that etcd uses by default.
 const BCRYPT_COST: u32 = 10;
-/// The file on the volume with the user name and, after a line end, the password.
-const NAMED_LOGIN: &str = "etcd-login";
+/// The file on the volume in which 0.4.0 has kept the login of `spec.etcd.authSecretRef`: the user name and, after a line
+/// end, the password.
+const COPIED_LOGIN: &str = "etcd-login";
 const MAX_FILE_BYTES: u64 = 4096;
 
 #[derive(Debug, Clone, Default)]
@@ -36,7 +37,7 @@ pub struct StewardUser {
 impl StewardUser {
     /// The password that the user is to have. `None` unless authentication is to be on, and until it has reached the pod.
     pub fn wanted_password(&self) -> Option<String> {
-        let read = || std::fs::read_to_string(self.secret.join(STEWARD_PASSWORD)).ok();
+        let read = || fs::read_to_string(self.secret.join(STEWARD_PASSWORD)).ok();
         self.authentication.filter(|is_on| *is_on).and_then(|_| read())
     }
 
@@ -55,43 +56,47 @@ impl StewardUser {
         let own = self
             .read(STEWARD_PASSWORD)
             .map(|password| Login::password(STEWARD, password));
-        let named = self.read(NAMED_LOGIN).and_then(|text| {
-            let (user, password) = text.split_once('\n')?;
-            Some(Login::password(user, password))
-        });
-        own.into_iter().chain(named).collect()
+        own.into_iter().chain(self.copied_login()).collect()
+    }
+
+    /// The login of `spec.etcd.authSecretRef` that 0.4.0 has left on the volume.
+    pub fn copied_login(&self) -> Option<Login> {
+        let text = self.read(COPIED_LOGIN)?;
+        let (user, password) = text.split_once('\n')?;
+        Some(Login::password(user, password))
+    }
+
+    /// Removes that login, and the temporary files of writes that were interrupted. Their names begin the same.
+    pub fn remove_copied_login(&self) -> Result<(), VolumeError> {
+        let Some(folder) = &self.volume else {
+            return Ok(());
+        };
+        for entry in fs::read_dir(folder).map_err(VolumeError::at("read", folder))? {
+            let entry = entry.map_err(VolumeError::at("read", folder))?;
+            if entry.file_name().to_string_lossy().starts_with(COPIED_LOGIN) {
+                volume::remove(&entry.path())?;
+            }
+        }
+        Ok(())
     }
 
     /// Records the password that the database accepts, or that none is needed.
     pub fn record(&self, password: Option<&str>) -> Result<(), VolumeError> {
-        self.write(STEWARD_PASSWORD, password)
-    }
-
-    /// Records the login of `spec.etcd.authSecretRef` that the database accepts, or that none is needed.
-    pub fn record_named(&self, login: Option<&Login>) -> Result<(), VolumeError> {
-        let text = match login {
-            Some(Login::Password { user, password }) => Some(format!("{user}\n{password}")),
-            Some(Login::Certificate { .. }) | None => None,
+        let is_new = self.read(STEWARD_PASSWORD).as_deref() != password;
+        let Some(volume) = self.volume.as_ref().filter(|_| is_new) else {
+            return Ok(());
         };
-        self.write(NAMED_LOGIN, text.as_deref())
+        let file = volume.join(STEWARD_PASSWORD);
+        match password {
+            Some(text) => files::replace(&file, text.as_bytes()).map_err(VolumeError::at("write", &file)),
+            None => volume::remove(&file),
+        }
     }
 
     fn read(&self, name: &str) -> Option<String> {
         SafePath::new(self.volume.as_ref()?, name)
             .read_text(MAX_FILE_BYTES)
             .ok()
-    }
-
-    fn write(&self, name: &str, text: Option<&str>) -> Result<(), VolumeError> {
-        let is_new = self.read(name).as_deref() != text;
-        let Some(volume) = self.volume.as_ref().filter(|_| is_new) else {
-            return Ok(());
-        };
-        let file = volume.join(name);
-        match text {
-            Some(text) => files::replace(&file, text.as_bytes()).map_err(VolumeError::at("write", &file)),
-            None => volume::remove(&file),
-        }
     }
 
     /// The bcrypt hash of a password, as etcd stores it.

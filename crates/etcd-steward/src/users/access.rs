@@ -8,9 +8,9 @@
 //!
 //! # Example
 //!
-//! The steward logs in as `root`, and its volume keeps that password. Somebody points `spec.etcd.authSecretRef` at the
-//! user `app`, which lacks the role `root`. The result is [`Access::Fallback`] with the kept login: the steward goes on
-//! as `root`, and reports what is wrong with `app`. Once `app` has the role, the result is [`Access::Granted`].
+//! The steward logs in as `root`. Somebody points `spec.etcd.authSecretRef` at the user `app`, which lacks the role
+//! `root`. The stewards' Secret keeps the previous login, so the result is [`Access::Fallback`]: the steward goes on as
+//! `root`, and reports what is wrong with `app`. Once `app` has the role, the result is [`Access::Granted`].
 
 use etcd_storage::auth::Accounts;
 

@@ -1,5 +1,5 @@
-//! Acts on the [`Access`] to the member's database: chooses the login for new connections, keeps it on the volume, and
-//! reports the condition `LoginAccepted`.
+//! Acts on the [`Access`] to the member's database: chooses the login for new connections, reports the condition
+//! `LoginAccepted`, and has earlier logins removed that aren't needed any more.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,6 +29,8 @@ pub(super) struct LoginCheck {
     refusal: Option<(&'static str, Instant)>,
     /// Why the last attempt to end the present lock-out wasn't made.
     pub(super) unlock_refusal: Option<Refusal>,
+    /// Whether the volume is known to have no login of `spec.etcd.authSecretRef`.
+    is_volume_clean: bool,
 }
 
 /// The access that `logins` give to a database with `accounts`.
@@ -47,6 +49,8 @@ impl LoginCheck {
         let is_learner = context
             .status
             .read(|status| status.role == Some(MemberRole::Learner));
+        // The ID is read first. If the Secret changes in between, a new ID mustn't be reported for the old logins.
+        let previous_id = context.connector.previous_login_id();
         let logins = context.connector.logins();
         let is_current = |last: &Evaluation| Some(&last.accounts) == accounts && last.logins == logins;
         match accounts.filter(|_| runs && !is_learner).cloned() {
@@ -70,6 +74,21 @@ impl LoginCheck {
         if let Some(access) = access {
             self.report(context, &access);
         }
+        let is_superseded = matches!(
+            self.access_while_serving(context),
+            Some(Access::Open | Access::Granted(_))
+        );
+        let superseded = previous_id.filter(|_| is_superseded);
+        context
+            .status
+            .update(|status| status.superseded_login_id = superseded);
+    }
+
+    /// The access on which a login may be given up. Until the member serves, its database may be empty, and only seem to
+    /// need none.
+    fn access_while_serving(&self, context: &MemberContext) -> Option<&Access> {
+        let last = self.last.as_ref().filter(|_| context.status.read(is_ready))?;
+        Some(&last.access)
     }
 
     /// Whether it is known that no login works.
@@ -78,21 +97,23 @@ impl LoginCheck {
             .is_some_and(|(reason, _)| reason == condition::LOCKED_OUT)
     }
 
-    /// Keeps the login of `spec.etcd.authSecretRef` on the volume for as long as the steward depends on it.
-    pub(super) fn record(&self, context: &MemberContext) -> Result<(), VolumeError> {
-        let user = &context.connector.user;
-        let Some(last) = &self.last else {
+    /// Removes the login of `spec.etcd.authSecretRef` that 0.4.0 has left on the volume. It stays while the steward may
+    /// depend on it: if the Secret was changed before the upgrade, nothing else has the login that works.
+    pub(super) fn clean_volume(&mut self, context: &MemberContext) -> Result<(), VolumeError> {
+        if self.is_volume_clean {
             return Ok(());
-        };
-        match &last.access {
-            Access::Granted(login) if last.logins.named.as_ref() == Some(login) => {
-                user.record_named(Some(login))
-            }
-            // The steward doesn't need the named login, so it is removed. That waits until the member serves, because
-            // until then its database may be empty, and only seem to need no login.
-            Access::Open | Access::Granted(_) if context.status.read(is_ready) => user.record_named(None),
-            _ => Ok(()),
         }
+        let connector = &context.connector;
+        let copy = connector.user.copied_login();
+        let in_secret = [connector.named_login().ok().flatten(), connector.previous_login()];
+        let is_unused = |access: &Access| *access == Access::Open || access.login() != copy.as_ref();
+        if (copy.is_some() && in_secret.contains(&copy))
+            || self.access_while_serving(context).is_some_and(is_unused)
+        {
+            connector.user.remove_copied_login()?;
+            self.is_volume_clean = true;
+        }
+        Ok(())
     }
 
     /// Sets `LoginAccepted` to false once a refusal has lasted for [`REPORT_AFTER`], and removes it when the refusal
@@ -143,10 +164,8 @@ fn describe(
         Access::Fallback(..) if authentication.is_some() && !has_foreign_voters => None,
         Access::Fallback(login, why) => {
             let user = login.user();
-            let message = format!(
-                "etcd refuses the login in the spec ({why}). Druid goes on as user {user}, but a member with a new volume \
-                 may not get in: {remedy}"
-            );
+            let message =
+                format!("etcd refuses the login in the spec ({why}). Druid goes on as user {user}: {remedy}");
             Some((condition::LOGIN_REFUSED, message))
         }
         Access::LockedOut(why) => {

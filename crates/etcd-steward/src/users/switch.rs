@@ -114,7 +114,7 @@ impl AuthSwitch {
         }
     }
 
-    /// One pass: reads the database, reports its state, records the accepted logins on the volume, and makes the
+    /// One pass: reads the database, reports its state, records the accepted password on the volume, and makes the
     /// changes that are up to this steward.
     async fn check(&mut self, leads: bool) -> Result<(), UsersError> {
         let password = self.context.connector.user.wanted_password();
@@ -122,6 +122,7 @@ impl AuthSwitch {
         let status = self.context.status.clone();
         let accounts = self.read_accounts().await;
         self.logins.run(&self.context, accounts.as_ref().ok()).await;
+        let cleaned = self.logins.clean_volume(&self.context);
         let accounts = match accounts {
             Ok(accounts) => accounts,
             Err(error) if leads && self.wanted.is_some() => return Err(error),
@@ -151,7 +152,6 @@ impl AuthSwitch {
         } else {
             Ok(())
         };
-        let recorded = recorded.and_then(|()| self.logins.record(&self.context));
         if self.logins.is_locked_out() {
             if password.is_some() {
                 self.end_lock_out(&accounts, change).await?;
@@ -164,7 +164,7 @@ impl AuthSwitch {
                 Box::pin(self.repair_for_leader(&accounts, change)).await?;
             }
         }
-        Ok(recorded?)
+        Ok(recorded.and(cleaned)?)
     }
 
     async fn read_accounts(&mut self) -> Result<Arc<Accounts>, UsersError> {

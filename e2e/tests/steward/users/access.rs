@@ -1,11 +1,14 @@
 //! Logins that etcd refuses: in restored data, after an edit, in a lock-out, and beside another Etcd.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use api::{
     names,
-    steward::{auth::STEWARD, tls},
+    steward::{
+        auth::{self, STEWARD},
+        tls,
+    },
 };
 use etcd_controller::pki::{Authority, CertificateSpec, Usage};
 use k8s_openapi::ByteString;
@@ -68,12 +71,31 @@ async fn start_protected() -> anyhow::Result<Rig> {
     })
     .await?;
     expect_backups(&rig, "root", "secret").await?;
-    rig.wait_until("the volume has the login", async || {
-        ensure!(rig.members[0].volume().join("etcd-login").exists());
+    Ok(rig)
+}
+
+/// The file for a key of the stewards' Secret.
+fn in_secret(rig: &Rig, key: &str) -> PathBuf {
+    rig.members[0].volume().with_file_name("tls").join(key)
+}
+
+/// Keeps the login of `root` in the stewards' Secret, as the etcd-controller does when `spec.etcd.authSecretRef` changes.
+fn keep_previous_login(rig: &Rig) -> anyhow::Result<()> {
+    std::fs::write(in_secret(rig, auth::PREVIOUS_PASSWORD), "secret")?;
+    Ok(std::fs::write(in_secret(rig, auth::PREVIOUS_USERNAME), "root")?)
+}
+
+/// The files in which 0.4.0 kept a login on the volume.
+fn copies_of_login(rig: &Rig) -> [PathBuf; 2] {
+    ["etcd-login", "etcd-loginTmp123"].map(|name| rig.members[0].volume().join(name))
+}
+
+async fn wait_until_the_volume_has_no_login(rig: &Rig) -> anyhow::Result<()> {
+    rig.wait_until("the volume has no login", async || {
+        ensure!(copies_of_login(rig).iter().all(|file| !file.exists()));
         Ok(())
     })
-    .await?;
-    Ok(rig)
+    .await
 }
 
 /// Each login costs etcd a comparison with bcrypt.
@@ -98,6 +120,7 @@ async fn an_old_login_stays_until_the_new_one_works() -> anyhow::Result<()> {
     let mut rig = start_protected().await?;
     let mut root = log_in(&rig, "root", "secret").await?;
     root.user_add("next", "other", None).await?;
+    keep_previous_login(&rig)?;
     for (password, fault) in [
         ("wrong", "has another password"),
         ("other", "lacks the role root"),
@@ -111,7 +134,30 @@ async fn an_old_login_stays_until_the_new_one_works() -> anyhow::Result<()> {
     root.user_grant_role("next", "root").await?;
     wait_until_accepted(&rig).await?;
     root.user_change_password("root", "unknown").await?;
-    expect_backups(&rig, "next", "other").await
+    expect_backups(&rig, "next", "other").await?;
+    wait_until_the_volume_has_no_login(&rig).await
+}
+
+#[tokio::test]
+async fn a_login_that_0_4_0_left_on_the_volume_stays_only_while_no_other_works() -> anyhow::Result<()> {
+    let mut rig = start_protected().await?;
+    for password in ["secret", "next"] {
+        rig.kill_all();
+        for file in copies_of_login(&rig) {
+            std::fs::write(file, "root\nsecret")?;
+        }
+        rig.members[0].set_etcd_user("root", password)?;
+        rig.start_all()?;
+        if password == "next" {
+            rig.wait_for_condition("LoginAccepted", "LoginRefused").await?;
+            expect_backups(&rig, "root", "secret").await?;
+            ensure!(copies_of_login(&rig)[0].exists());
+            let mut root = log_in(&rig, "root", "secret").await?;
+            root.user_change_password("root", "next").await?;
+        }
+        wait_until_the_volume_has_no_login(&rig).await?;
+    }
+    expect_backups(&rig, "root", "next").await
 }
 
 #[tokio::test]
@@ -182,11 +228,8 @@ async fn backups_that_no_login_of_the_spec_gets_into_are_not_verified() -> anyho
     rig.kill_all();
     rig.members[0].client_tls = true;
     write_certificates(&rig, "nobody")?;
-    let user = rig.members[0]
-        .volume()
-        .with_file_name("tls")
-        .join("etcd-username");
-    std::fs::remove_file(user)?;
+    keep_previous_login(&rig)?;
+    std::fs::remove_file(in_secret(&rig, auth::USERNAME))?;
     rig.reconfigure()?;
     rig.start_all()?;
     rig.wait_for_condition("BackupVerified", "CredentialsMissing")

@@ -13,14 +13,15 @@ use kube::{Resource, ResourceExt as _};
 
 use crate::model::per_etcd::PerEtcd;
 
-/// The hash of the stewards' Secret in a pod, and why etcd refuses the login in it.
-pub(crate) type SecretReport = (Option<String>, Option<String>);
+/// The hash of the stewards' Secret in a pod, why etcd refuses the login in it, and which previous login it can lose.
+pub(crate) type SecretReport = (Option<String>, Option<String>, Option<String>);
 
 pub(crate) fn secret_report(status: &EtcdMemberStatus) -> SecretReport {
     let refusal = find_condition(&status.conditions, LOGIN_ACCEPTED);
     (
         status.observed_secret_hash.clone(),
         refusal.map(|refusal| refusal.reason.clone()),
+        status.superseded_login_id.clone(),
     )
 }
 

@@ -37,6 +37,8 @@ pub(crate) fn tls_material(etcd: &Etcd, referenced: &Referenced) -> Result<Tls, 
         steward => Some(steward?),
     };
     let applied = |name: fn(&str) -> String| referenced.secrets.get(&name(&etcd.name_any())).cloned();
+    let members = referenced.formed_members.iter();
+    let superseded = members.filter_map(|member| member.status.as_ref()?.superseded_login_id.clone());
     let mut tls = Tls {
         client: config.client_url_tls.is_some(),
         peer: peer_tls,
@@ -50,6 +52,7 @@ pub(crate) fn tls_material(etcd: &Etcd, referenced: &Referenced) -> Result<Tls, 
         validities: Vec::new(),
         keeps_steward_secret: steward.is_none(),
         steward: steward.unwrap_or_default(),
+        superseded_logins: superseded.collect(),
     };
     rotation::stage(etcd, referenced, &mut tls);
     tls.validities = rotation::validities(&tls);
