@@ -25,10 +25,8 @@ pub fn set_apart(labels: &mut Labels, pod: &mut PodSpec, selectors: &[LabelSelec
         .push(PodReadinessGate {
             condition_type: NEVER_READY.to_owned(),
         });
-    // The scheduler doesn't see a pod that names its node.
-    if pod.node_name.is_none() {
-        let selectors = selectors.iter().cloned().flat_map(Selector::try_from);
-        selectors.for_each(|selector| evade(labels, &selector));
+    for selector in selectors.iter().cloned().flat_map(Selector::try_from) {
+        evade(labels, &selector);
     }
 }
 
@@ -69,9 +67,13 @@ fn evade(labels: &mut Labels, selector: &Selector) {
         all
     };
     let unchanged = [labels.clone(), without(labels::PART_OF)].into_iter();
+    // Druid and its admission policy know the pod by these two.
+    let free = labels
+        .iter()
+        .filter(|(key, _)| ![labels::MANAGED_BY, labels::COMPONENT].contains(&key.as_str()));
     let mut variants = unchanged
-        .chain(labels.iter().map(renamed))
-        .chain(labels.keys().map(|key| without(key)));
+        .chain(free.clone().map(renamed))
+        .chain(free.map(|(key, _)| without(key)));
     if let Some(found) = variants.find(|variant| !selector.matches(variant)) {
         *labels = found;
     }

@@ -90,9 +90,9 @@ pub(crate) async fn follow(
 /// Waits until the spec is carried out, or is rolled back.
 pub(crate) async fn settle(target: &Target) -> Result<Outcome> {
     follow(target, |etcd| {
-        let failure = etcd
-            .rollback()
-            .map(|rollback| (Outcome::Failure, rollback.message.clone()));
+        // A hibernation needs no change to reach the members.
+        let rollback = etcd.rollback().filter(|_| etcd.spec.replicas > 0);
+        let failure = rollback.map(|rollback| (Outcome::Failure, rollback.message.clone()));
         failure.or_else(|| success(target, etcd))
     })
     .await

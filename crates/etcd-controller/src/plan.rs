@@ -228,8 +228,7 @@ struct ChosenSetup {
 /// Returns the ID of the setup that the spec asks for, and the image of etcd to plan for.
 ///
 /// If that setup was rolled back or is withheld, the image is the one that served before, so that the cluster isn't
-/// prepared for a version that it won't run. Such an edit also keeps its ID across an update of Druid, which doesn't
-/// correct it.
+/// prepared for a version that it won't run.
 fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster) -> ChosenSetup {
     let settled = Layout::settled(cluster);
     let options = config::etcd(cluster, &settled, 0).as_object().cloned();
@@ -238,25 +237,13 @@ fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster) -> ChosenSetup 
         AppliedState::of(&stateful_set(cluster, &settled)).template_hash,
         settings.identity(),
     ));
-    let has_same_edit = |record: &LastServed| {
-        seen.set.as_ref().is_some_and(|set| {
-            AppliedState::of(set).generation == seen.etcd.metadata.generation
-                && !record.precedes_update_of_druid(set)
-        })
-    };
     let record = seen.config.as_ref().and_then(LastServed::of);
-    match record.filter(|record| record.stands_in() && (record.wanted_id == id || has_same_edit(record))) {
-        Some(record) => {
-            let served = record.setup.template.spec.as_ref().and_then(version::etcd_image);
-            ChosenSetup {
-                etcd_image: served.unwrap_or(settled.etcd_image),
-                setup_id: record.wanted_id,
-            }
-        }
-        None => ChosenSetup {
-            setup_id: id,
-            etcd_image: settled.etcd_image,
-        },
+    let served = record
+        .filter(|record| record.stands_in_for(&id, seen.etcd, seen.set.as_ref()))
+        .and_then(|record| version::etcd_image(record.setup.template.spec.as_ref()?));
+    ChosenSetup {
+        setup_id: id,
+        etcd_image: served.unwrap_or(settled.etcd_image),
     }
 }
 

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 pub const USER: i64 = 65532;
 
 /// Whether the pod's node reports. Kubernetes marks the pods of a lost node as not ready, but not their containers, so this
-/// needs no right to read Nodes.
+/// needs no right to read Nodes. A readiness gate has the same effect, with a reason of its own.
 pub fn is_node_reporting(pod: &Pod) -> bool {
     let conditions = pod
         .status
@@ -21,6 +21,7 @@ pub fn is_node_reporting(pod: &Pod) -> bool {
     let is = |type_: &str, status: &str| {
         conditions
             .clone()
+            .filter(|condition| condition.reason.as_deref() != Some("ReadinessGatesNotReady"))
             .any(|condition| condition.type_ == type_ && condition.status == status)
     };
     !(is("ContainersReady", "True") && is("Ready", "False"))

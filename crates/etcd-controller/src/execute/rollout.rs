@@ -50,7 +50,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use self::{
-    decision::{RolloutStep, next_step},
+    decision::{RolloutStep, next_step, next_step_while_withheld},
     limit::RolloutLimit,
     lost_volumes::replace_lost_volume,
     member::{Health, Member, STUCK_AFTER, apply_live_view, observe},
@@ -283,7 +283,7 @@ async fn take_step(
     let mut members = observe_members(ctx, etcd, &set, &pods).await?;
     for member in &mut members {
         member.is_outdated |= outdated_volumes::claim_of(member, outdated).is_some();
-        // A withheld setup repairs no broken pod, so the rollout waits for such a member.
+        // A broken pod isn't replaced for a withheld setup: it would come back with the applied one.
         member.is_outdated |= withheld.is_some() && member.health == Health::Serving;
     }
     let set = withheld
@@ -302,11 +302,9 @@ async fn take_step(
             ask_members(ctx.stewards, etcd, &pods, &mut members).await?;
         }
     }
-    let step = match next_step(&members) {
-        RolloutStep::Done if withheld.is_some() => {
-            members.first().map_or(RolloutStep::Done, RolloutStep::WaitFor)
-        }
-        step => step,
+    let step = match withheld {
+        Some(_) => next_step_while_withheld(&members),
+        None => next_step(&members),
     };
     let cluster = Cluster {
         set: &set,

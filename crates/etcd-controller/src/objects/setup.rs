@@ -34,6 +34,7 @@ use api::{
     labels::annotation::LAST_SERVED,
     names::{INSTALL_CONTAINER, STEWARD_CONTAINER},
     steward::{POD_TEMPLATE_ENV, PROBATION_FILE},
+    v1alpha1::Etcd,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -164,6 +165,15 @@ impl LastServed {
         self.failure.is_some() || self.withheld.is_some()
     }
 
+    /// Whether the recorded setup has to stay in place of the one with this ID. An update of Druid changes the ID of a
+    /// failed edit, but doesn't correct it.
+    pub(crate) fn stands_in_for(&self, wanted_id: &str, etcd: &Etcd, applied: Option<&StatefulSet>) -> bool {
+        let is_same_edit = applied.is_some_and(|set| {
+            AppliedState::of(set).generation == etcd.metadata.generation && !self.precedes_update_of_druid(set)
+        });
+        self.stands_in() && (self.wanted_id == wanted_id || is_same_edit)
+    }
+
     /// Whether the applied spec is the one that the recorded setup fulfils, so that only Druid has changed since.
     pub(crate) fn precedes_update_of_druid(&self, applied: &StatefulSet) -> bool {
         self.setup.spec_hash.is_some() && self.setup.spec_hash == AppliedState::of(applied).spec_hash
@@ -289,9 +299,10 @@ pub(crate) fn carry_over(
     }
     // The spec still asks for the setup that was rolled back or is withheld, so the recorded one stays.
     if let Some(record) = record
-        .as_ref()
-        .filter(|record| record.stands_in() && record.wanted_id == wanted_id)
+        .as_mut()
+        .filter(|record| record.stands_in_for(wanted_id, applied.members.etcd, applied.set))
     {
+        wanted_id.clone_into(&mut record.wanted_id);
         if wanted.is_some() {
             *set = record.restore_template(set);
             // The built template differs from the applied one, which made it look like an update of Druid.

@@ -412,7 +412,22 @@ async fn an_update_of_druid_does_not_bring_a_failed_edit_back() {
         cluster.config.images.steward = "steward:next".to_owned();
         cluster.reconcile().await;
         assert_eq!(cluster.template(), served, "{is_rolled_back}");
+        cluster.edit(&json!({"maintenance": {"timeWindow": {"begin": "220000+0000", "end": "230000+0000"}}})).await;
+        assert_eq!(cluster.template(), served, "{is_rolled_back}: a later generation");
     }
+}
+
+#[tokio::test]
+async fn a_withheld_setup_is_still_tried_when_the_member_is_down() {
+    let cluster = Cluster::start().await;
+    let served = cluster.template();
+    cluster.block(&jwt()).await;
+    cluster.create_pod(false, SignedDuration::from_hours(1));
+    cluster.reconcile().await;
+    assert_eq!(cluster.template(), served);
+    preflight::report(&cluster.server, &json!({"terminated": {"exitCode": 0}}));
+    cluster.reconcile().await;
+    assert_ne!(cluster.template(), served);
 }
 
 #[tokio::test]

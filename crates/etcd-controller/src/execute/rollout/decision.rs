@@ -62,6 +62,19 @@ pub(super) fn next_step(members: &[Member]) -> RolloutStep<'_> {
     unavailable.map_or(RolloutStep::ReplaceServing(next), RolloutStep::WaitFor)
 }
 
+/// The next step while the wanted setup is withheld, and only the members that serve count as outdated.
+///
+/// That setup may be what a broken member needs, so it is tried in place of that member's pod as if it served. This stops
+/// nobody: a trial that passes only ends the withholding.
+pub(super) fn next_step_while_withheld(members: &[Member]) -> RolloutStep<'_> {
+    let is_broken = |member: &&Member| matches!(member.health, Health::NotRunning | Health::Stuck);
+    match (members.iter().find(is_broken), next_step(members)) {
+        (Some(broken), _) => RolloutStep::ReplaceServing(broken),
+        (None, RolloutStep::Done) => members.first().map_or(RolloutStep::Done, RolloutStep::WaitFor),
+        (None, step) => step,
+    }
+}
+
 /// Whether the outdated pod of a member that is [`Health::Interrupted`] or [`Health::Stuck`] may be replaced.
 ///
 /// Such a member may still vote, or recover with its old template. Its pod is therefore kept while the new template is

@@ -77,7 +77,7 @@ impl Cluster<'_> {
         etcd: &Etcd,
         member: &Member,
     ) -> Result<(), ReconcileError> {
-        if self.withheld.is_none() && self.is_untried() {
+        if self.withheld.is_none() && self.is_untried() && !preflight::is_skipped(etcd) {
             let pod = pod_of(etcd, self.pods, member.ordinal);
             Box::pin(rollback::withhold(ctx, etcd, self.set, member.ordinal, pod)).await?;
         }

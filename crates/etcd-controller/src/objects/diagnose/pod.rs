@@ -51,8 +51,11 @@ pub(crate) fn fault(pod: &Pod, now: Timestamp) -> Option<Blockage> {
 }
 
 pub(super) fn is_slow_to_start(pod: &Pod, now: Timestamp) -> bool {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    phase == Some("Pending") && has_lasted(pod.metadata.creation_timestamp.as_ref(), GRACE_PERIOD, now)
+    pod.status.as_ref().is_some_and(|status| {
+        // A pod that has waited for a new node gets its grace period again there.
+        let since = status.start_time.as_ref().or(pod.metadata.creation_timestamp.as_ref());
+        status.phase.as_deref() == Some("Pending") && has_lasted(since, GRACE_PERIOD, now)
+    })
 }
 
 /// The fault of a pod that has outlasted its grace period, whose end is the deletion timestamp.
