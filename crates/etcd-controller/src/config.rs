@@ -1,12 +1,8 @@
 //! The configuration of this controller.
 
-use std::time::Duration;
-
 use api::takeover::Operator;
 use k8s_openapi::api::{core::v1::LocalObjectReference, networking::v1::NetworkPolicyPeer};
 use serde::{Deserialize, Serialize};
-
-const MIN_SECRET_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Configuration of this controller.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -32,8 +28,8 @@ pub struct Config {
     pub max_concurrent_rollouts: usize,
     /// Puts a finalizer on the Secrets that Etcds name.
     pub protect_secrets: bool,
-    /// How often all Secrets of each Etcd and its EtcdUsers are read again, such as `45s`. Each time costs a request for each
-    /// Secret. At least ten seconds. Default: every 30 minutes, and when members report a change.
+    /// How often all Secrets of each Etcd and its EtcdUsers are checked for changes, such as `45s`. Each time costs a request for
+    /// each Secret. At least ten seconds. Default: every 45 seconds, or as often as five requests a second for all Etcds allow.
     pub secret_check_interval: Option<kube::core::Duration>,
     /// With `spec.etcd.authentication: true`, stewards that etcd has locked out make their user through the Raft log, without a
     /// login. A change restarts the stewards, but no etcd.
@@ -71,14 +67,6 @@ impl Default for Config {
             snapshot_leases: false,
             network_policy: None,
         }
-    }
-}
-
-impl Config {
-    /// The time until Secrets are read again that are otherwise read after the `usual` time.
-    pub(crate) fn reread_secrets_after(&self, usual: Duration) -> Duration {
-        let wanted = self.secret_check_interval.map_or(usual, Duration::from);
-        wanted.max(MIN_SECRET_CHECK_INTERVAL).min(usual)
     }
 }
 

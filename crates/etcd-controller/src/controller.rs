@@ -24,7 +24,7 @@ use crate::{
     plan::plan,
     report::report,
     retained::retain,
-    side_controllers::{backup_secrets, users},
+    side_controllers::{backup_secrets, secret_checks::SecretChecks, users},
     target::target,
 };
 
@@ -44,9 +44,16 @@ pub(crate) struct EtcdController {
     pub(crate) users: users::Trigger,
     /// Wakes the controller that keeps `status.backupSecrets` current.
     pub(crate) backup_secrets: backup_secrets::Trigger,
+    pub(crate) secret_checks: SecretChecks,
 }
 
 impl EtcdController {
+    /// Has the steps of the next reconcile read the Etcd's Secrets again.
+    fn forget_secrets(&self, etcd: &Etcd) {
+        self.caches.recent_secrets.forget(etcd);
+        self.executor.druid_ca.forget(etcd);
+    }
+
     /// Whether the cached StatefulSet or ConfigMap is older than what this controller has written.
     ///
     /// These two objects record how far a change has come. A plan that is based on a stale read of them would undo the
@@ -86,6 +93,11 @@ impl Reconciler for EtcdController {
             self.forget(&*etcd);
             return finalize(ctx, &etcd).await;
         }
+        if self.secret_checks.take_change(&etcd) {
+            self.forget_secrets(&etcd);
+            self.users.repeat(&etcd);
+            self.backup_secrets.forget(&*etcd);
+        }
         self.backup_secrets.check(&etcd);
         if self.has_stale_cache(&etcd).await {
             return Ok(Action::requeue(CACHE_DELAY));
@@ -95,11 +107,9 @@ impl Reconciler for EtcdController {
         };
         let members = self.caches.formed_members(&etcd);
         let has_news = self.caches.secret_reports.has_new_report(&etcd, &members);
-        // Secrets aren't watched, so they are read again at each sign of a change: a new report of a member, or a
-        // requested reconcile. With a check interval, every reconcile reads them.
-        if has_news || requested_operation(&etcd).is_some() || self.config.secret_check_interval.is_some() {
-            self.caches.recent_secrets.forget(&*etcd);
-            self.executor.druid_ca.forget(&*etcd);
+        // A new report of a member, or a requested reconcile, may show a change of a Secret before its check does.
+        if has_news || requested_operation(&etcd).is_some() {
+            self.forget_secrets(&etcd);
         }
 
         let seen = observe(ctx, &self.executor.raft_snapshots, &etcd).await?;
@@ -114,6 +124,7 @@ impl Reconciler for EtcdController {
         self.caches.recent_secrets.forget(etcd);
         self.caches.secret_reports.forget(etcd);
         self.backup_secrets.forget(etcd);
+        self.secret_checks.forget(etcd);
         self.metrics.forget(etcd);
         self.executor.forget(etcd);
     }

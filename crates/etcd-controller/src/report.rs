@@ -134,7 +134,7 @@ pub(crate) async fn report(
     let limits = [
         regrant,
         reread,
-        secrets_due_after(ctx.config, etcd),
+        secrets_due_after(etcd),
         seen.takeover.recheck_after(),
     ];
     no_later_than(delay.await, limits.into_iter().flatten().min()).map(Action::requeue)

@@ -59,6 +59,7 @@ use crate::{
     execute::Executor,
     model::error::ReconcileError,
     objects::read::dereference::dereference,
+    side_controllers::secret_checks::SecretChecks,
 };
 
 fn etcd(name: &str, replicas: u32) -> Value {
@@ -132,12 +133,14 @@ async fn reconcile_with(
 async fn controller(server: &Arc<Server>, config: Config, stewards: Arc<FakeStewards>) -> EtcdController {
     let client = server.client();
     let druid_ca = DruidCa::load_or_create(client.clone(), "druid").await.unwrap();
+    let caches = caches::of(server);
     EtcdController {
         metrics: CertificateMetrics::new(&Registry::default()),
         executor: Executor::new(&config, druid_ca),
         context: Context::new(client, "etcd-controller", "etcd-controller-0", "druid".to_owned()),
+        secret_checks: SecretChecks::new(&config, caches.secret_versions.clone()).0,
         config,
-        caches: caches::of(server),
+        caches,
         stewards,
         users: crate::side_controllers::users::Trigger::new().0,
         backup_secrets: crate::side_controllers::backup_secrets::Trigger::new().0,

@@ -213,8 +213,9 @@ async fn etcd_counters(ns: &TestNamespace) -> Result<(u64, u64)> {
     Ok((proposals, read("etcd_debugging_auth_revision")?))
 }
 
-/// The controller lists the EtcdUsers before it reads their Secrets or calls a steward, so the audit log shows those too.
-async fn check_idle_minute(ns: &TestNamespace) -> Result<()> {
+/// Whether a minute passes without a reconcile of the users. That lists the EtcdUsers before it calls a steward, so the audit
+/// log shows it.
+async fn is_minute_idle(ns: &TestNamespace) -> Result<bool> {
     let mut log = AuditLog::new(state_dir().join("logs/audit.log"));
     log.skip()?;
     let before = etcd_counters(ns).await?;
@@ -230,10 +231,8 @@ async fn check_idle_minute(ns: &TestNamespace) -> Result<()> {
     let proposals = after.0 - before.0;
     eprintln!("in an idle minute: {proposals} proposals, and the requests {counts:?}");
     ensure!(counts.contains_key("patch leases"), "the log has no heartbeats");
-    let concerns_users = counts.keys().any(|kind| kind.contains("etcdusers"));
-    ensure!(!concerns_users, "{counts:?}");
     ensure!(after.1 == before.1, "etcd's users were written");
-    Ok(())
+    Ok(counts.keys().all(|kind| !kind.contains("etcdusers")))
 }
 
 #[tokio::test]
@@ -273,7 +272,12 @@ async fn two_hundred_users_take_one_full_snapshot() -> Result<()> {
         let ready = versions().await?;
         // A burst of changes is over after 15 quiet seconds.
         sleep(Duration::from_secs(30)).await;
-        check_idle_minute(&ns).await?;
+        // A check of the Secrets may find a version that the controller has written itself, and cause one more reconcile.
+        let mut busy_minutes = 0;
+        while !is_minute_idle(&ns).await? {
+            busy_minutes += 1;
+            ensure!(busy_minutes < 3, "the users are reconciled again and again");
+        }
         let taken = fulls().await? - before;
         eprintln!("they have caused {taken} full snapshots");
         ensure!((1..=2).contains(&taken), "{taken} full snapshots");

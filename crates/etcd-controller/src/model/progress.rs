@@ -99,7 +99,7 @@ impl Progress {
     }
 }
 
-/// Every Etcd is reconciled this often, because no watch reports changes of Secrets.
+/// Every Etcd is reconciled this often, because certificates age, and the checks of a large fleet's Secrets take longer.
 pub(crate) const RESYNC_INTERVAL: Duration = Duration::from_mins(30);
 
 /// Why pods or volumes aren't replaced, or a member doesn't serve, as the status shows it.

@@ -9,5 +9,6 @@ pub(crate) mod member_objects;
 pub(crate) mod pods;
 pub(crate) mod recent_secrets;
 pub(crate) mod secret_reports;
+pub(crate) mod secret_versions;
 pub(crate) mod stateful_set;
 pub(crate) mod watches;

@@ -8,14 +8,11 @@ use api::{
 };
 use service::{Reason as _, Retry, backoff, clock};
 
-use crate::{
-    config::Config,
-    model::{
-        error::ReconcileError,
-        operation::requested_operation,
-        pending_update::{Due, next_window},
-        progress::{Progress, RESYNC_INTERVAL, RETRY_AFTER},
-    },
+use crate::model::{
+    error::ReconcileError,
+    operation::requested_operation,
+    pending_update::{Due, next_window},
+    progress::{Progress, RESYNC_INTERVAL, RETRY_AFTER},
 };
 
 /// How often an Etcd is reconciled while a Secret has a fault, or a requested reconcile is unfinished.
@@ -41,17 +38,12 @@ pub(crate) fn requeue_after(
         .fold(RESYNC_INTERVAL, Duration::min)
 }
 
-/// When the Secrets have to be read again, if that is sooner than usual. A lock-out may end with a corrected Secret, also
-/// while the spec isn't applied.
-pub(crate) fn secrets_due_after(config: &Config, etcd: &Etcd) -> Option<Duration> {
+/// When the Secrets have to be read again without waiting for their check. A lock-out stops the backups, and may end with a
+/// corrected Secret, also while the spec isn't applied.
+pub(crate) fn secrets_due_after(etcd: &Etcd) -> Option<Duration> {
     let backups = etcd.condition(backup_ready::TYPE);
     let is_locked_out = backups.is_some_and(|backups| backups.reason == LOCKED_OUT);
-    let usual = if is_locked_out {
-        RETRY_AFTER
-    } else {
-        RESYNC_INTERVAL
-    };
-    Some(config.reread_secrets_after(usual)).filter(|after| *after < RESYNC_INTERVAL)
+    is_locked_out.then_some(RETRY_AFTER)
 }
 
 /// Brings the next reconcile forward to `limit`, whether this one has succeeded or failed.

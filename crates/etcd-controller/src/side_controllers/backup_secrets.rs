@@ -1,5 +1,6 @@
 //! The controller that keeps `status.backupSecrets` current, for the programs that may not read Secrets. It works
-//! whether or not the spec can be applied. It polls, because watching Secrets needs the right to list them.
+//! whether or not the spec can be applied. It polls the keys, which tasks and restores rely on. For other changes, the
+//! [checks of the Secrets](super::secret_checks) wake it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,8 +30,7 @@ use service::{clock, health::Readiness};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    config::Config,
-    model::{error::ReconcileError, per_etcd::PerEtcd},
+    model::{error::ReconcileError, per_etcd::PerEtcd, progress::RESYNC_INTERVAL},
     objects::{
         read::{
             backup_secrets::{missing_store_secrets, read_backup_secrets},
@@ -46,9 +46,6 @@ const FIELD_MANAGER: &str = "etcd-controller-backup-secrets";
 const TASK_INTERVAL: Duration = Duration::from_secs(3);
 /// How often keys are read, and a missing Secret is looked for.
 const KEYS_INTERVAL: Duration = Duration::from_secs(20);
-/// How often the Secrets of an Etcd without keys are read. Most Etcds have a store, and its address hardly ever
-/// changes.
-const ADDRESS_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Wakes this controller when an Etcd has changed in a way that concerns its Secrets.
 #[derive(Clone)]
@@ -106,11 +103,7 @@ impl Trigger {
 }
 
 /// Returns the trigger, and what runs the controller until the process shuts down.
-pub(crate) fn start(
-    context: &Context,
-    config: Config,
-    etcds: Store<Guarded<Etcd>>,
-) -> (Trigger, impl Future<Output = ()>) {
+pub(crate) fn start(context: &Context, etcds: Store<Guarded<Etcd>>) -> (Trigger, impl Future<Output = ()>) {
     let (trigger, wakeups) = Trigger::new();
     // The other controllers don't wait for this cache.
     let readiness = Readiness::default();
@@ -123,7 +116,6 @@ pub(crate) fn start(
     );
     let reconciler = SecretsReader {
         client: context.client.clone(),
-        config,
         tasks,
         tasks_listed: readiness,
         trigger: trigger.clone(),
@@ -139,7 +131,6 @@ pub(crate) fn start(
 
 struct SecretsReader {
     client: Client,
-    config: Config,
     tasks: Store<Guarded<EtcdOpsTask>>,
     tasks_listed: Readiness,
     trigger: Trigger,
@@ -196,7 +187,7 @@ impl Reconciler for SecretsReader {
         } else if etcd.spec.backup.has_keys() || !secrets.missing.is_empty() {
             KEYS_INTERVAL
         } else {
-            self.config.reread_secrets_after(ADDRESS_INTERVAL)
+            RESYNC_INTERVAL
         };
         Ok(self.trigger.poll_after(&etcd, interval))
     }

@@ -31,6 +31,7 @@ use api::{
     capability::Capability,
     conditions::user_ready,
     labels::class_of,
+    names,
     v1alpha1::{Etcd, EtcdMember, EtcdUser, KeyAccess},
 };
 use async_trait::async_trait;
@@ -60,7 +61,6 @@ use self::{
     status::{Fault, report},
 };
 use crate::{
-    config::Config,
     model::{
         operation::requested_operation,
         per_etcd::PerEtcd,
@@ -94,6 +94,11 @@ impl Trigger {
         self.send(reference(etcd), requested_operation(etcd).is_some());
     }
 
+    /// Has the users reconciled even if nothing that the caches show has changed.
+    pub(crate) fn repeat(&self, etcd: &Etcd) {
+        self.send(reference(etcd), true);
+    }
+
     fn send(&self, etcd: EtcdRef, is_due: bool) {
         if is_due {
             self.done.forget(&key(etcd.namespace.as_deref(), &etcd.name));
@@ -106,13 +111,16 @@ fn key(namespace: Option<&str>, etcd: &str) -> String {
     format!("{}/{etcd}", namespace.unwrap_or_default())
 }
 
-/// Returns the trigger, and what runs the controllers until the process shuts down.
+/// Returns the trigger, the cache of the EtcdUsers, and what runs the controllers until the process shuts down.
 pub(crate) fn start(
     context: Context,
-    config: &Config,
     caches: Caches,
     stewards: Arc<dyn StewardCalls>,
-) -> (Trigger, impl Future<Output = ()> + use<>) {
+) -> (
+    Trigger,
+    Store<Guarded<EtcdUser>>,
+    impl Future<Output = ()> + use<>,
+) {
     let (trigger, wakeups) = Trigger::new();
     // Etcds don't wait for this cache: its CRD may not be installed.
     let (users, changes) = watch_filtered::<EtcdUser, Store<_>, _>(
@@ -128,7 +136,6 @@ pub(crate) fn start(
         users: users.clone(),
         stewards,
         trigger: trigger.clone(),
-        resync_interval: config.reread_secrets_after(RESYNC_INTERVAL),
     };
     let (etcds, on_change) = (caches.etcds.clone(), trigger.clone());
     let changes = changes.inspect_ok(move |user| {
@@ -142,6 +149,7 @@ pub(crate) fn start(
             on_change.send(etcd, true);
         }
     });
+    let cached = users.clone();
     let run = async move {
         let etcds = caches.etcds.clone();
         let of_etcds = async {
@@ -161,7 +169,7 @@ pub(crate) fn start(
         );
         tokio::join!(Box::pin(of_etcds), Box::pin(each));
     };
-    (trigger, run)
+    (trigger, cached, run)
 }
 
 /// The part of an EtcdUser whose changes wake the controller. It includes the reason `EtcdNotFound`, because
@@ -182,13 +190,33 @@ fn etcd_of(user: &EtcdUser) -> EtcdRef {
     ObjectRef::new(&user.spec.etcd_name).within(&user.namespace_any())
 }
 
+fn is_user_of(user: &Guarded<EtcdUser>, etcd: &Etcd) -> bool {
+    let names_it = |user: &EtcdUser| Some(&user.spec.etcd_name) == etcd.meta().name.as_ref();
+    user.meta().namespace == etcd.meta().namespace && user.0.as_ref().is_ok_and(names_it)
+}
+
+/// The names of the Secrets that this controller writes for the clients of an Etcd, or has cert-manager write.
+pub(super) fn secret_names(users: &Store<Guarded<EtcdUser>>, etcd: &Etcd) -> Vec<String> {
+    let tls = etcd.spec.etcd.client_url_tls.as_ref();
+    let has_issuer = tls.is_some_and(|tls| tls.issuer_ref.is_some());
+    let mut all = Vec::new();
+    for user in users.state_filter(|user| is_user_of(user, etcd)) {
+        all.push(names::user_secret(&user.name_any()));
+        all.extend(has_issuer.then(|| names::issued_user_secret(&user.name_any())));
+    }
+    if wants_gateway_secret(etcd) {
+        all.push(names::gateway_tls_secret(&etcd.name_any()));
+        all.extend(has_issuer.then(|| names::issued_gateway_secret(&etcd.name_any())));
+    }
+    all
+}
+
 struct UsersOfEtcd {
     context: Context,
     caches: Caches,
     users: Store<Guarded<EtcdUser>>,
     stewards: Arc<dyn StewardCalls>,
     trigger: Trigger,
-    resync_interval: Duration,
 }
 
 #[async_trait]
@@ -202,14 +230,8 @@ impl Reconciler for UsersOfEtcd {
             key(etcd.meta().namespace.as_deref(), &etcd.name_any()),
         );
         let members = self.caches.formed_members(&etcd);
-        let is_own = |user: &Guarded<EtcdUser>| {
-            user.meta().namespace == etcd.meta().namespace
-                && user
-                    .0
-                    .as_ref()
-                    .is_ok_and(|user| Some(&user.spec.etcd_name) == etcd.meta().name.as_ref())
-        };
-        let has_users = has_stored_users(&members) || self.users.find(is_own).is_some();
+        let has_users =
+            has_stored_users(&members) || self.users.find(|user| is_user_of(user, &etcd)).is_some();
         if !has_users && !wants_gateway_secret(&etcd) {
             done.forget(&key);
             return Ok(Action::await_change());
@@ -226,14 +248,12 @@ impl Reconciler for UsersOfEtcd {
             return Ok(requeue(until - now));
         }
         // The inputs are recorded before the work, so that a trigger during the reconcile can still invalidate them.
-        done.set(&key, (inputs, now + self.resync_interval));
+        done.set(&key, (inputs, now + RESYNC_INTERVAL));
         let result = Box::pin(self.apply(&etcd, &members, has_users)).await;
         if !matches!(result, Ok(None)) {
             done.forget(&key);
         }
-        Ok(requeue(
-            result?.unwrap_or(RESYNC_INTERVAL).min(self.resync_interval),
-        ))
+        Ok(requeue(result?.unwrap_or(RESYNC_INTERVAL)))
     }
 
     fn forget(&self, etcd: &impl Resource) {
@@ -264,7 +284,7 @@ impl UsersOfEtcd {
             }
             return Ok(None);
         }
-        let mut secrets = Secrets::read(context, etcd, members).await;
+        let mut secrets = Secrets::read(context, &self.caches.secret_versions, etcd, members).await;
         let mut written = Vec::new();
         for user in &users {
             written.push(secrets.apply_for_user(user).await);

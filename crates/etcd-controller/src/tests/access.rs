@@ -1,13 +1,23 @@
 //! Who gets access to an Etcd's stewards and Secrets.
 
-use api::steward::{FILE, auth, custom_tls};
+use std::{collections::BTreeSet, time::Duration};
+
+use api::{
+    steward::{FILE, auth, custom_tls},
+    v1alpha1::EtcdUser,
+};
 use k8s_openapi::{
     ByteString,
     api::rbac::v1::{Role, RoleBinding},
 };
+use kube::runtime::{reflector, watcher::Event};
+use operator::reconcile::Guarded;
 
 use super::*;
-use crate::certificates::secrets::text;
+use crate::{
+    certificates::secrets::text,
+    side_controllers::{EtcdRef, backup_secrets, queue, reference, secret_checks::names_of},
+};
 
 #[tokio::test]
 async fn the_stewards_get_the_allowed_names() {
@@ -90,21 +100,12 @@ async fn the_stewards_file_mentions_lock_outs_only_if_they_are_not_to_be_ended()
 
 /// The same controller reconciles each time, so it remembers that it has checked the Secret.
 #[tokio::test]
-async fn a_deleted_secret_comes_back_when_a_member_reports_it_or_checks_are_configured() {
-    let every_45s = Some(std::time::Duration::from_secs(45));
-    for (hash, interval, comes_back) in [
-        (json!("a"), None, false),
-        (json!(null), None, true),
-        (json!("a"), every_45s, true),
-    ] {
+async fn a_deleted_secret_comes_back_when_a_member_reports_it() {
+    for (hash, comes_back) in [(json!("a"), false), (json!(null), true)] {
         let server = Server::new();
         server.put::<Etcd>(etcd("main", 1));
         reconcile(&server, "main", Config::default()).await.unwrap();
-        let config = Config {
-            secret_check_interval: interval.map(Into::into),
-            ..Config::default()
-        };
-        let mut controller = controller(&server, config, Arc::default()).await;
+        let mut controller = controller(&server, Config::default(), Arc::default()).await;
         let mut reconcile_after = async |hash: Value| {
             let status = json!({"id": "a1", "clusterID": "c1", "observedSecretHash": hash});
             server.patch::<EtcdMember>("main-0", &json!({"status": status}));
@@ -117,4 +118,58 @@ async fn a_deleted_secret_comes_back_when_a_member_reports_it_or_checks_are_conf
         reconcile_after(hash).await;
         assert_eq!(server.get::<Secret>("main-steward-tls").is_some(), comes_back);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_finds_a_change_has_all_secrets_read_again() {
+    let server = Server::new();
+    server.put::<Etcd>(etcd("main", 1));
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    let mut controller = controller(&server, Config::default(), Arc::default()).await;
+    let (checks, checker) = SecretChecks::new(&controller.config, controller.caches.secret_versions.clone());
+    let (of_backups, mut backup_wakeups) = backup_secrets::Trigger::new();
+    (controller.secret_checks, controller.backup_secrets) = (checks, of_backups);
+    let (client, (driver, mut wakeups)) = (server.client(), queue());
+    let names = |_: &EtcdRef| Some(BTreeSet::from(["main-steward-client".to_owned()]));
+    tokio::spawn(async move { checker.run(&client, &driver, names).await });
+    let etcd = Arc::new(server.get::<Etcd>("main").unwrap());
+    controller.reconcile(Arc::clone(&etcd)).await.unwrap();
+    backup_wakeups.take_pending();
+
+    server.remove::<Secret>("main-steward-client");
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    assert_eq!(wakeups.take_pending(), 1);
+    controller.reconcile(etcd).await.unwrap();
+    assert!(server.get::<Secret>("main-steward-client").is_some());
+    assert_eq!(backup_wakeups.take_pending(), 1);
+}
+
+#[test]
+fn the_secrets_of_the_spec_the_stewards_and_the_users_are_checked() {
+    let mut manifest = etcd("main", 1);
+    manifest["spec"]["etcd"]["authSecretRef"] = json!({"name": "login"});
+    let main: Etcd = serde_json::from_value(manifest.clone()).unwrap();
+    let (etcds, mut writer) = reflector::store::<Guarded<Etcd>>();
+    writer.apply_watcher_event(&Event::Apply(serde_json::from_value(manifest).unwrap()));
+    let (users, mut writer) = reflector::store::<Guarded<EtcdUser>>();
+    for (name, etcd) in [("app", "main"), ("other", "second")] {
+        let spec = json!({"etcdName": etcd, "permissions": []});
+        let user = json!({"metadata": {"name": name, "namespace": "ns"}, "spec": spec});
+        writer.apply_watcher_event(&Event::Apply(serde_json::from_value(user).unwrap()));
+    }
+    let mut caches = caches::of(&Server::new());
+    caches.etcds = etcds;
+    let found: Vec<_> = names_of(&caches, &users, &reference(&main))
+        .unwrap()
+        .into_iter()
+        .collect();
+    assert_eq!(
+        found,
+        [
+            "app-etcd-user",
+            "login",
+            "main-steward-client",
+            "main-steward-tls"
+        ]
+    );
 }

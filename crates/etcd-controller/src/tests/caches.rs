@@ -4,7 +4,10 @@ use api::labels;
 use operator::cache::{Cache, Cacheable};
 use testkit::fake_api::Server;
 
-use crate::objects::read::{caches::Caches, recent_secrets::RecentSecrets, secret_reports::SecretReports};
+use crate::objects::read::{
+    caches::Caches, recent_secrets::RecentSecrets, secret_reports::SecretReports,
+    secret_versions::SecretVersions,
+};
 
 pub(super) fn of(server: &Server) -> Caches {
     Caches {
@@ -21,6 +24,7 @@ pub(super) fn of(server: &Server) -> Caches {
         stateful_sets: cache(server),
         recent_secrets: RecentSecrets::default(),
         secret_reports: SecretReports::default(),
+        secret_versions: SecretVersions::default(),
     }
 }
 

@@ -21,7 +21,7 @@ use operator::{
     reconcile::Guarded,
 };
 
-use super::{recent_secrets::RecentSecrets, secret_reports::SecretReports};
+use super::{recent_secrets::RecentSecrets, secret_reports::SecretReports, secret_versions::SecretVersions};
 use crate::model::ownership::is_child_of;
 
 /// One cache for each kind of child. They have only objects with Druid's label. Secrets aren't watched.
@@ -41,6 +41,7 @@ pub(crate) struct Caches {
     pub(crate) stateful_sets: Cache<StatefulSet>,
     pub(crate) recent_secrets: RecentSecrets,
     pub(crate) secret_reports: SecretReports,
+    pub(crate) secret_versions: SecretVersions,
 }
 
 impl Caches {

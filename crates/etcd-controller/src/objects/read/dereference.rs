@@ -94,19 +94,9 @@ pub(crate) async fn dereference(
     let namespace = etcd.namespace_any();
     let api = Api::<Secret>::namespaced(client.clone(), &namespace);
     let (applied_config, formed_members) = (caches.applied_config(etcd), caches.formed_members(etcd));
-    let source = etcd.spec.restore_from.as_ref().map(|source| &source.store);
-    let mut with_data = secrets_with_data(etcd, source);
-    let cluster = applied_config.as_ref().and_then(cluster_of);
-    if may_use_tls(etcd, cluster.as_ref(), &formed_members) {
-        with_data.insert(names::etcd_tls_secret(&etcd.name_any()));
-    }
-    let names: BTreeSet<_> = mounted_secrets(etcd)
-        .into_iter()
-        .chain(secrets_of_user(etcd))
-        .chain(with_data.clone())
-        .collect();
-    let secrets = try_join_all(names.into_iter().map(|name| {
-        let (api, needs_data) = (api.clone(), with_data.contains(&name));
+    let names = referenced_secrets(etcd, applied_config.as_ref(), &formed_members);
+    let secrets = try_join_all(names.into_iter().map(|(name, needs_data)| {
+        let api = api.clone();
         async move {
             if let Some(secret) = caches.recent_secrets.get(etcd, &name) {
                 return Ok(Some((name, secret)));
@@ -117,6 +107,12 @@ pub(crate) async fn dereference(
                 let metadata = api.get_metadata_opt(&name).await;
                 metadata.map(|metadata| metadata.map(without_data))
             };
+            if let Ok(found) = &secret {
+                let version = found
+                    .as_ref()
+                    .and_then(|found| found.metadata.resource_version.clone());
+                caches.secret_versions.note(etcd, &name, version);
+            }
             if let Ok(Some(secret)) = &secret {
                 caches.recent_secrets.remember(etcd, &name, secret);
             }
@@ -140,6 +136,24 @@ pub(crate) async fn dereference(
         read_at: clock::now(),
         is_renewal: false,
     })
+}
+
+/// The names of the Secrets that [`dereference`] reads, and for each, whether its content is needed.
+pub(crate) fn referenced_secrets(
+    etcd: &Etcd,
+    applied_config: Option<&ConfigMap>,
+    members: &[Arc<EtcdMember>],
+) -> BTreeMap<String, bool> {
+    let source = etcd.spec.restore_from.as_ref().map(|source| &source.store);
+    let mut with_data = secrets_with_data(etcd, source);
+    let cluster = applied_config.and_then(cluster_of);
+    if may_use_tls(etcd, cluster.as_ref(), members) {
+        with_data.insert(names::etcd_tls_secret(&etcd.name_any()));
+    }
+    let others = mounted_secrets(etcd).into_iter().chain(secrets_of_user(etcd));
+    let mut all: BTreeMap<_, _> = others.map(|name| (name, false)).collect();
+    all.extend(with_data.into_iter().map(|name| (name, true)));
+    all
 }
 
 /// Whether the Etcd's status has a cluster ID.

@@ -22,6 +22,7 @@ use super::{
     member_objects::configuration_refusal,
     recent_secrets::RecentSecrets,
     secret_reports::{SecretReports, secret_report},
+    secret_versions::SecretVersions,
 };
 use crate::model::operation::requested_operation;
 
@@ -68,6 +69,7 @@ pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) 
         },
         recent_secrets: RecentSecrets::default(),
         secret_reports: SecretReports::default(),
+        secret_versions: SecretVersions::default(),
     };
     (controller, caches)
 }

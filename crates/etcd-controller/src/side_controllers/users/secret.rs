@@ -25,6 +25,7 @@ use crate::{
     objects::{
         read::{
             dereference::{serves_clients_with_tls, serves_managed_clients},
+            secret_versions::SecretVersions,
             watches::has_logins,
         },
         requests::get,
@@ -46,6 +47,7 @@ pub(super) fn wants_gateway_secret(etcd: &Etcd) -> bool {
 /// Writes the Secrets for the clients of one Etcd.
 pub(super) struct Secrets<'a> {
     context: &'a Context,
+    versions: &'a SecretVersions,
     etcd: &'a Etcd,
     /// `None` without TLS.
     port: Result<Option<ClientPort<'a>>, Fault>,
@@ -55,7 +57,12 @@ pub(super) struct Secrets<'a> {
 }
 
 impl<'a> Secrets<'a> {
-    pub(super) async fn read(context: &'a Context, etcd: &'a Etcd, members: &[Arc<EtcdMember>]) -> Self {
+    pub(super) async fn read(
+        context: &'a Context,
+        versions: &'a SecretVersions,
+        etcd: &'a Etcd,
+        members: &[Arc<EtcdMember>],
+    ) -> Self {
         let config = etcd.spec.etcd.client_url_tls.as_ref();
         let has_followed = |member: &Arc<EtcdMember>| serves_clients_with_tls(member) == config.is_some();
         let port = match config {
@@ -71,6 +78,7 @@ impl<'a> Secrets<'a> {
         };
         Self {
             context,
+            versions,
             etcd,
             port,
             expiries: Vec::new(),
@@ -185,6 +193,10 @@ impl<'a> Secrets<'a> {
             Some(existing) => Some(existing),
             None => get(&self.context.client, self.etcd, &secret.name_any()).await?,
         };
+        let version = stored
+            .as_ref()
+            .and_then(|stored| stored.metadata.resource_version.clone());
+        self.versions.note(self.etcd, &secret.name_any(), version);
         self.written
             .extend(stored.and_then(|stored| stored.owner_ref(&())));
         Ok(())
