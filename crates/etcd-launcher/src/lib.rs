@@ -15,9 +15,9 @@ pub mod files;
 pub mod install;
 pub mod launcher;
 mod metrics;
+pub mod preflight;
 pub mod probes;
 mod reaper;
-pub mod preflight;
 mod watchdog;
 
 /// Ends the kubelet's part of the hosts file. The rest is the steward's.

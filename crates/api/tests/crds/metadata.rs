@@ -86,6 +86,7 @@ fn the_applied_state_keeps_its_spelling() {
         "druid.gardener.cloud/initial-cluster": "m-0=http://m-0:2380",
         "druid.gardener.cloud/awaited-etcd-image": "etcd:3.6",
         "druid.gardener.cloud/update-pending": "",
+        "druid.gardener.cloud/withheld": "",
         "druid.gardener.cloud/pod-defaults": r#"{"spread":true}"#,
         "druid.gardener.cloud/applied-storage": r#"{"capacity":1}"#,
     }));
@@ -96,6 +97,7 @@ fn the_applied_state_keeps_its_spelling() {
         initial_cluster: Some("m-0=http://m-0:2380".to_owned()),
         awaited_etcd_image: Some("etcd:3.6".to_owned()),
         update_pending: true,
+        is_withheld: true,
         pod_defaults: Some(json!({"spread": true})),
         storage: Some(json!({"capacity": 1})),
     };

@@ -169,7 +169,8 @@ impl LastServed {
     /// failed edit, but doesn't correct it.
     pub(crate) fn stands_in_for(&self, wanted_id: &str, etcd: &Etcd, applied: Option<&StatefulSet>) -> bool {
         let is_same_edit = applied.is_some_and(|set| {
-            AppliedState::of(set).generation == etcd.metadata.generation && !self.precedes_update_of_druid(set)
+            AppliedState::of(set).generation == etcd.metadata.generation
+                && !self.precedes_update_of_druid(set)
         });
         self.stands_in() && (self.wanted_id == wanted_id || is_same_edit)
     }

@@ -412,7 +412,9 @@ async fn an_update_of_druid_does_not_bring_a_failed_edit_back() {
         cluster.config.images.steward = "steward:next".to_owned();
         cluster.reconcile().await;
         assert_eq!(cluster.template(), served, "{is_rolled_back}");
-        cluster.edit(&json!({"maintenance": {"timeWindow": {"begin": "220000+0000", "end": "230000+0000"}}})).await;
+        cluster
+            .edit(&json!({"maintenance": {"timeWindow": {"begin": "220000+0000", "end": "230000+0000"}}}))
+            .await;
         assert_eq!(cluster.template(), served, "{is_rolled_back}: a later generation");
     }
 }

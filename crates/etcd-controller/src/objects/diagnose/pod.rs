@@ -53,7 +53,10 @@ pub(crate) fn fault(pod: &Pod, now: Timestamp) -> Option<Blockage> {
 pub(super) fn is_slow_to_start(pod: &Pod, now: Timestamp) -> bool {
     pod.status.as_ref().is_some_and(|status| {
         // A pod that has waited for a new node gets its grace period again there.
-        let since = status.start_time.as_ref().or(pod.metadata.creation_timestamp.as_ref());
+        let since = status
+            .start_time
+            .as_ref()
+            .or(pod.metadata.creation_timestamp.as_ref());
         status.phase.as_deref() == Some("Pending") && has_lasted(since, GRACE_PERIOD, now)
     })
 }
