@@ -33,11 +33,12 @@ refuse_etcd_druid() { # the chart would replace its CRDs, which have no version
 }
 
 # The cluster is checked before the build, which takes long.
-architecture=$(architecture_of_nodes)
+architecture=$(architecture_of_nodes) || exit
 refuse_etcd_druid
 if [[ $to == nodes ]]; then
   # The chart never pulls the images of its default registry.
-  registry=druid full_name=docker.io/druid loader=$(image_loader)
+  registry=druid full_name=docker.io/druid
+  loader=$(image_loader) || exit
 else
   # shellcheck disable=SC2016
   registry=$to full_name=$to loader='skopeo copy --quiet "oci-archive:$1" "docker://$2"'

@@ -2,6 +2,9 @@
 
 use std::error::Error;
 
+/// The exit code of a program that SIGINT has ended.
+pub(crate) const INTERRUPTED: u8 = 130;
+
 /// The result of a command that was carried out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {

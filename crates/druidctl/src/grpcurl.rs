@@ -13,7 +13,7 @@ use tokio::{io::copy_bidirectional, net::TcpListener, process::Command, signal::
 
 use crate::{
     cluster::Connection,
-    error::{CtlError, Outcome, Result, io_error, refuse},
+    error::{CtlError, INTERRUPTED, Outcome, Result, io_error, refuse},
     exec::running_pod,
     scope::Scope,
     target::{STEWARD, Target},
@@ -22,8 +22,6 @@ use crate::{
 
 /// The flags of grpcurl that name a file, each with the key of the client's Secret that has its content.
 const CREDENTIALS: [(&str, &str); 3] = [("-cacert", "ca.crt"), ("-cert", "tls.crt"), ("-key", "tls.key")];
-/// The exit code that shells give a program that was interrupted.
-const INTERRUPTED: u8 = 130;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

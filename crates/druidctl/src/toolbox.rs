@@ -25,7 +25,7 @@ use kube::{
 };
 
 use crate::{
-    error::{Result, refuse, request_error},
+    error::{INTERRUPTED, Result, refuse, request_error},
     exec::{Program, containers, is_running},
     output,
     progress::{Progress, watch},
@@ -37,8 +37,6 @@ pub(crate) const CONTAINER: &str = "toolbox";
 /// The pod ends by itself, in case nobody deletes it.
 pub(crate) const LIFETIME_HOURS: u64 = 8;
 const START_TIMEOUT: Duration = Duration::from_mins(5);
-/// The exit code of a program that SIGINT has ended.
-const INTERRUPTED: u8 = 130;
 
 pub(crate) struct Toolbox {
     pub(crate) metadata: ObjectMeta,

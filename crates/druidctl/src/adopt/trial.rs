@@ -48,7 +48,7 @@ use super::{
 };
 use crate::{
     change::activity,
-    error::{Result, io_error, refuse, request_error},
+    error::{INTERRUPTED, Result, io_error, refuse, request_error},
     progress::{Progress, watch},
     scope::Scope,
     target::Target,
@@ -60,8 +60,6 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_mins(1);
 const ERROR_GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// The code of the error while cert-manager works.
 const CERTIFICATE_PENDING: &str = "CertificatePending";
-/// The exit code of a program that SIGINT has ended.
-const INTERRUPTED: i32 = 130;
 
 #[derive(Debug, Default)]
 pub(super) struct Findings {
@@ -112,7 +110,7 @@ fn exit_at_interrupt() {
     thread::spawn(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
         if runtime.and_then(|runtime| runtime.block_on(ctrl_c())).is_ok() {
-            process::exit(INTERRUPTED);
+            process::exit(INTERRUPTED.into());
         }
     });
 }
