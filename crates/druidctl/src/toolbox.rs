@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::{
     companion, gardener,
-    labels::{self, component},
+    labels::{self, annotation::DO_NOT_DISRUPT, component},
     names,
     steward::path,
     v1alpha1::Etcd,
@@ -181,6 +181,11 @@ impl Toolbox {
             (volume.ephemeral, volume.empty_dir) = (None, Some(EmptyDirVolumeSource::default()));
         }
         let mut metadata = self.metadata.clone();
+        // cluster-autoscaler keeps the node of a pod that nothing would create again. Karpenter has to be told.
+        let annotations = metadata.annotations.get_or_insert_default();
+        annotations
+            .entry(DO_NOT_DISRUPT.to_owned())
+            .or_insert_with(|| "true".to_owned());
         companion::set_apart(
             metadata.labels.get_or_insert_default(),
             &mut spec,

@@ -51,7 +51,7 @@ use crate::{
     },
 };
 
-/// Writes the Scale's selector of an Etcd that is only watched. The usual field manager would remove its other fields.
+/// The Scale's selector has a field manager of its own, so that it stays when a release before 0.5.0 writes the status.
 const SCALE_FIELD_MANAGER: &str = "etcd-controller-scale";
 const AWAITS_CONDITIONS: &str = "the spec is applied, and the conditions don't show that yet";
 
@@ -71,13 +71,8 @@ pub(crate) async fn report(
     done: Executed,
 ) -> Result<Action, ReconcileError> {
     if let ReconcileMode::Watch(pause) = seen.mode {
-        // The status is etcd-druid's, like the objects. `execute` has written the condition `TakenOver`. Autoscalers need
-        // the Scale's selector, which Druid's CRD takes from a field that etcd-druid doesn't know.
-        let status = json!({"scaleSelector": scale_selector(&seen.etcd.name_any())});
-        let applier = Applier::new(ctx.client().clone(), SCALE_FIELD_MANAGER);
-        applier
-            .apply_status(seen.etcd, &status, &["scaleSelector"])
-            .await?;
+        // The status is etcd-druid's, like the objects. `execute` has written the condition `TakenOver`.
+        write_scale_selector(ctx, seen.etcd).await?;
         return Ok(Action::requeue(pause));
     }
     let (etcd, is_due) = (seen.etcd, !matches!(seen.mode, ReconcileMode::Deferred));
@@ -265,8 +260,18 @@ pub(crate) async fn write_status(
     if let Some(expiry) = tls.first_expiry {
         status["certificatesExpireAt"] = json!(expiry);
     }
+    write_scale_selector(ctx, etcd).await?;
     let applier = &ctx.operator.applier;
     applier.apply_status(etcd, &status, status::STATUS_FIELDS).await?;
+    Ok(())
+}
+
+/// Gives autoscalers their selector, which Druid's CRD takes from a field that etcd-druid doesn't know. That costs one
+/// request in the life of an Etcd.
+async fn write_scale_selector(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), ReconcileError> {
+    let status = json!({"scaleSelector": scale_selector(&etcd.name_any())});
+    let applier = Applier::new(ctx.client().clone(), SCALE_FIELD_MANAGER);
+    applier.apply_status(etcd, &status, &["scaleSelector"]).await?;
     Ok(())
 }
 

@@ -59,7 +59,7 @@ impl EvictionPermits {
             return;
         };
         let budget = ctx.caches.disruption_budget(etcd);
-        let is_unprotected = budget.is_none() || joins(etcd);
+        let is_unprotected = budget.as_ref().is_none_or(lets_unready_pods_go) || joins(etcd);
         let gives_permits = budget.is_some_and(|budget| may_lose_a_pod(etcd, &set, &budget));
         let (uid, state) = (
             etcd.uid().unwrap_or_default(),
@@ -151,6 +151,12 @@ fn tell_karpenter(pod: &Pod, annotations: &mut Annotations) {
             annotations.insert(key.to_owned(), "true".to_owned());
         }
     }
+}
+
+/// Whether autoscalers may evict a member that doesn't serve, such as one that restores, however many others do.
+fn lets_unready_pods_go(budget: &PodDisruptionBudget) -> bool {
+    let spec = budget.spec.as_ref();
+    spec.and_then(|spec| spec.unhealthy_pod_eviction_policy.as_deref()) == Some("AlwaysAllow")
 }
 
 fn joins(etcd: &Etcd) -> bool {

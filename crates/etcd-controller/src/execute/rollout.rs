@@ -325,23 +325,7 @@ async fn take_step(
     }
     match step {
         RolloutStep::Done => Ok(Attempt::Continue(None)),
-        RolloutStep::WaitFor(other) => {
-            info!(member = other.name, health = ?other.health, "a rollout waits for a member");
-            // A deferred update isn't blocked. It only has to notice when a member gets stuck, and replace that pod.
-            if due(etcd, &set, clock::now()).map_err(ValidateError::from)? != Due::Now {
-                let may_get_stuck = members.iter().any(|member| member.health == Health::Unsettled);
-                return Ok(Attempt::Continue(may_get_stuck.then_some(STUCK_AFTER)));
-            }
-            let pause = if asked_steward {
-                POLL_INTERVAL
-            } else {
-                ASK_AGAIN_AFTER
-            };
-            Ok(Attempt::Blocked(
-                Obstacle::member(other, pod_of(etcd, &pods, other.ordinal)),
-                pause,
-            ))
-        }
+        RolloutStep::WaitFor(other) => Ok(wait_for(etcd, cluster, other, asked_steward)?),
         RolloutStep::ReplaceBroken(member) => {
             let why = why_broken(pod_of(etcd, &pods, member.ordinal), member);
             replace(ctx.operator, etcd, &pods, member, &why).await?;
@@ -351,6 +335,31 @@ async fn take_step(
             serving::stop_when_safe(ctx, limit, etcd, cluster, member).await
         }
     }
+}
+
+/// Waits for a member that doesn't serve. `asked_steward` says that only a steward has seen that, so no watch will report its end.
+fn wait_for(
+    etcd: &Etcd,
+    cluster: Cluster<'_>,
+    other: &Member,
+    asked_steward: bool,
+) -> Result<Attempt, ValidateError> {
+    info!(member = other.name, health = ?other.health, "a rollout waits for a member");
+    // A deferred update isn't blocked. It only has to notice when a member gets stuck, and replace that pod.
+    if due(etcd, cluster.set, clock::now())? != Due::Now {
+        let may_get_stuck = cluster
+            .members
+            .iter()
+            .any(|member| member.health == Health::Unsettled);
+        return Ok(Attempt::Continue(may_get_stuck.then_some(STUCK_AFTER)));
+    }
+    let pause = if asked_steward {
+        POLL_INTERVAL
+    } else {
+        ASK_AGAIN_AFTER
+    };
+    let pod = pod_of(etcd, cluster.pods, other.ordinal);
+    Ok(Attempt::Blocked(Obstacle::member(other, pod), pause))
 }
 
 /// The members with their health, and whether their pods are outdated.

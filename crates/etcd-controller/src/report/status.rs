@@ -5,7 +5,6 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
     conditions::{all_members_ready, ready},
-    crd::foreign::scale_selector,
     etcd_version::EtcdVersion,
     labels, names,
     v1alpha1::{
@@ -34,7 +33,6 @@ use crate::{
 pub(crate) const STATUS_FIELDS: &[&str] = &[
     "observedGeneration",
     "selector",
-    "scaleSelector",
     "etcd",
     "memberRefs",
     "intendedMembers",
@@ -232,7 +230,6 @@ pub(crate) fn status(
     errors.truncate(MAX_ERRORS);
     let mut status = json!({
         "selector": labels::selector(&labels::of_member_pods(&etcd.name_any())),
-        "scaleSelector": scale_selector(&etcd.name_any()),
         "etcd": {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": names::stateful_set(&etcd.name_any())},
         "memberRefs": members.iter().map(|name| EtcdMemberRef::new(name)).collect::<Vec<_>>(),
         "lastOperation": last_operation(etcd, outcome, diagnosis),

@@ -126,7 +126,7 @@ async fn karpenter_spares_a_member_for_as_long_as_it_has_no_budget() {
     assert_eq!(for_karpenter(&server), None, "it was the only member once");
     let has_budget = || server.get::<PodDisruptionBudget>("main").is_some();
     scale_in(&server, || {
-        assert!(has_budget() || for_karpenter(&server).is_some())
+        assert!(has_budget() || for_karpenter(&server).is_some());
     })
     .await;
 }

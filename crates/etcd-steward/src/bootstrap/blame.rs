@@ -23,6 +23,8 @@ const DATA_ERRORS: &[&str] = &[
     "conflict with committed entry",
     "is unavailable from storage",
     "missing log entry",
+    "unable to restore config",
+    "unexpected error when getting the last term",
     // etcd: the log, the Raft snapshot and the database don't fit together.
     "snapshot file doesn't exist",
     "unexpected committed entry index",
@@ -39,6 +41,7 @@ const DATA_ERRORS: &[&str] = &[
     "above high water mark",
     "already freed",
     "failed to get all reachable pages",
+    "has unexpected type/flags",
     "invalid freelist page",
     "invalid page type",
     "Page expected to be",

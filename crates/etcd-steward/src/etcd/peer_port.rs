@@ -72,7 +72,6 @@ impl PeerPort {
                 peer_ur_ls: listed.peer_urls,
                 client_ur_ls: listed.client_urls,
                 is_learner: listed.is_learner,
-                ..PbMember::default()
             })
         };
         Ok(listed.into_iter().map(member).collect())

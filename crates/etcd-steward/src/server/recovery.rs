@@ -199,11 +199,16 @@ impl Api {
         })
     }
 
-    /// Adds the summary of the database file to `state`, if it can be read. An inspection also checks its content.
+    /// Adds the summary of the database file to `state`. An inspection also checks its content. After a failed read, the
+    /// member's data is unknown: it may be the newest.
     async fn add_database(&self, state: &mut GetRecoveryStateResponse, request: &GetRecoveryStateRequest) {
         let data_dir = self.context.data_dir.clone();
-        let read = tokio::task::spawn_blocking(move || DatabaseSummary::read(&data_dir));
-        let Ok(Some(summary)) = read.await else { return };
+        let read = tokio::task::spawn_blocking(move || DatabaseSummary::find(&data_dir));
+        let summary = match read.await {
+            Ok(Ok(Some(summary))) => summary,
+            Ok(Ok(None)) => return,
+            Ok(Err(_)) | Err(_) => return state.set_availability(Availability::Unspecified),
+        };
         if request.inspect {
             let data_dir = self.context.data_dir.clone();
             state.database_check = Some(

@@ -106,7 +106,12 @@ impl LoginCheck {
         let connector = &context.connector;
         let copy = connector.user.copied_login();
         let in_secret = [connector.named_login().ok().flatten(), connector.previous_login()];
-        let is_unused = |access: &Access| *access == Access::Open || access.login() != copy.as_ref();
+        let is_unused = |access: &Access| match access {
+            Access::Open | Access::Granted(_) => true,
+            // A copy that couldn't be read may be the login that works.
+            Access::Fallback(login, _) => copy.as_ref().is_some_and(|copy| copy != login),
+            Access::LockedOut(_) => false,
+        };
         if (copy.is_some() && in_secret.contains(&copy))
             || self.access_while_serving(context).is_some_and(is_unused)
         {

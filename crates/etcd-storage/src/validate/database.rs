@@ -62,11 +62,6 @@ impl DatabaseSummary {
         }))
     }
 
-    /// As [`find`](Self::find), for callers that conclude nothing from `None`: it also stands for an error.
-    pub fn read(data_dir: &Path) -> Option<Self> {
-        Self::find(data_dir).ok().flatten()
-    }
-
     /// Reads every page of the summarized database, as a restore of it would. Returns what is wrong with it, if
     /// anything. An error says nothing about the database.
     pub fn find_damage(&self, data_dir: &Path) -> io::Result<Option<verify::Error>> {

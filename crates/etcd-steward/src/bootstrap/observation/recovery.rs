@@ -181,8 +181,8 @@ async fn is_replaced(context: &MemberContext) -> bool {
         return false;
     };
     let data_dir = context.data_dir.clone();
-    let own = tokio::task::spawn_blocking(move || DatabaseSummary::read(&data_dir)).await;
-    matches!(own, Ok(Some(own)) if own.cluster_id.is_some_and(|id| hex_id(id.0) != running.id))
+    let own = tokio::task::spawn_blocking(move || DatabaseSummary::find(&data_dir)).await;
+    matches!(own, Ok(Ok(Some(own))) if own.cluster_id.is_some_and(|id| hex_id(id.0) != running.id))
 }
 
 #[cfg(test)]

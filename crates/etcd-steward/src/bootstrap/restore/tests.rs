@@ -180,7 +180,7 @@ async fn the_check_of_a_database_needs_no_log_and_reads_its_pages() {
     let context = member(volume.path());
     restore_lost_data(&context, &backups("etcd36")).await.unwrap();
     fs::remove_dir_all(context.data_dir.join("member/wal")).unwrap();
-    let summary = DatabaseSummary::read(&context.data_dir).unwrap();
+    let summary = DatabaseSummary::find(&context.data_dir).unwrap().unwrap();
     let check = async || check_database(context.data_dir.clone(), summary).await;
     assert_eq!(check().await.unwrap().revision, summary.revision);
 
