@@ -216,8 +216,8 @@ async fn an_etcd_is_created_with_one_request_for_each_object() {
     // The namespace and its quotas decide on defaults, and the pods of another operator aren't taken over.
     assert_eq!(read.len(), 3, "{read:?}");
     assert!(read[2].path.ends_with("/statefulsets/main"));
-    // The writes include the finalizer and the status.
-    assert_eq!((written(&server).len(), requests.len()), (16, 21), "{requests:?}");
+    // The writes include the finalizer, the status and the Scale's selector.
+    assert_eq!((written(&server).len(), requests.len()), (16, 22), "{requests:?}");
 }
 
 #[tokio::test]

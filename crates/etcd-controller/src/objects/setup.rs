@@ -348,7 +348,10 @@ pub(crate) fn carry_over(
         Some(record) => Some(record.setup),
         None => current.filter(|_| is_changed && !applied.is_failing),
     };
-    let record = served.map(|served| LastServed::new(served, wanted_id, changed_at));
+    let record = served.map(|mut served| {
+        served.settings.follow_policy(&next.settings);
+        LastServed::new(served, wanted_id, changed_at)
+    });
     LastServed::write(record.as_ref(), config);
     Ok(())
 }

@@ -33,7 +33,14 @@ async fn blocked() -> Arc<Server> {
     assert_eq!(roll(&server, &Arc::default()).await, [""; 0]);
     report(&server, &json!({"waiting": {"reason": "ErrImagePull"}}));
     assert_eq!(roll(&server, &Arc::default()).await, [""; 0]);
+    // The template is withheld, so the StatefulSet's controller finds that the pod has the applied one.
+    count_updated(&server, 1, "old");
     server
+}
+
+fn count_updated(server: &Server, pods: u32, revision: &str) {
+    let status = json!({"updatedReplicas": pods, "updateRevision": revision});
+    server.patch::<StatefulSet>("main", &json!({"status": status}));
 }
 
 pub(super) fn report(server: &Server, state: &Value) {
@@ -57,6 +64,8 @@ async fn the_pod_is_replaced_when_its_successor_has_run() {
     );
     assert_eq!(etcd["volumeMounts"][0]["name"], "druid-preflight", "no data");
     report(&server, &json!({"terminated": {"exitCode": 0}}));
+    assert_eq!(roll(&server, &Arc::default()).await, [""; 0]);
+    count_updated(&server, 0, "new");
     assert_eq!(roll(&server, &Arc::default()).await, ["main-0"]);
 }
 
@@ -65,10 +74,6 @@ async fn the_preflight_pod_goes_when_the_edit_is_taken_back() {
     let server = blocked().await;
     let spec = json!({"etcd": {"image": null, "resources": null}});
     server.patch::<Etcd>("main", &json!({"metadata": {"generation": 4}, "spec": spec}));
-    server.patch::<StatefulSet>(
-        "main",
-        &json!({"status": {"updatedReplicas": 1, "updateRevision": "old"}}),
-    );
     assert_eq!(roll(&server, &Arc::default()).await, ["main-preflight"]);
 }
 

@@ -684,6 +684,13 @@ spec:
                 - Follower
                 - Leader
                 type: string
+              supersededLoginID:
+                description: >-
+                  The ID of the previous login of `spec.etcd.authSecretRef` in the stewards'
+                  Secret, once the steward gets in without it. The etcd-controller then removes that
+                  login.
+                maxLength: 128
+                type: string
               transitions:
                 description: The newest changes of `state` and `subState`, oldest first.
                 items:

@@ -4235,8 +4235,14 @@ spec:
               message: "can't be added to an Etcd that exists: create a new Etcd that joins the existing cluster"
               rule: "!has(self.etcd.bootstrapWithExistingCluster) || has(oldSelf.etcd.bootstrapWithExistingCluster)"
           status:
-            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `memberRefs`, `intendedMembers`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`, `takeoverAwaitsUpgradeConsent`, `retained`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
+            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `scaleSelector`, `memberRefs`, `intendedMembers`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`, `takeoverAwaitsUpgradeConsent`, `retained`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
             properties:
+              awakeReplicas:
+                description: >-
+                  The last `spec.replicas` other than 0, with which `druidctl wake` ends a
+                  hibernation.
+                format: int32
+                type: integer
               backupProof:
                 description: Whether the backups are proven to restore.
                 properties:
@@ -5044,8 +5050,39 @@ spec:
                     description: These come back whenever they are removed, unless their value is empty.
                     type: object
                 type: object
+              rollback:
+                description: >-
+                  Set while the members don't have the spec because one of them has failed with
+                  it, or while they should go back and can't.
+                properties:
+                  message:
+                    description: How the member has failed, what prevents a rollback, and what to do.
+                    maxLength: 4096
+                    type: string
+                  observedGeneration:
+                    description: The generation of the Etcd that the members were given last.
+                    format: int64
+                    type: integer
+                  state:
+                    description: "`RolledBack` or `Impossible`."
+                    enum:
+                    - RolledBack
+                    - Impossible
+                    type: string
+                required:
+                - message
+                - observedGeneration
+                - state
+                type: object
+              scaleSelector:
+                default: druidSchema,!druidSchema
+                description: >-
+                  Selects the same pods, for the scale subresource. Its last term excludes no
+                  pod, and shows that the CRD has Druid's fields. The default selects no pod.
+                maxLength: 1024
+                type: string
               selector:
-                description: Selects the pods of the members, for the scale subresource.
+                description: Selects the pods of the members.
                 maxLength: 1024
                 type: string
               takeoverAwaitsUpgradeConsent:
@@ -5146,7 +5183,7 @@ spec:
     storage: true
     subresources:
       scale:
-        labelSelectorPath: .status.selector
+        labelSelectorPath: .status.scaleSelector
         specReplicasPath: .spec.replicas
         statusReplicasPath: .status.replicas
       status: {}

@@ -116,7 +116,7 @@ impl Pod {
             store: steward
                 .backup
                 .store
-                .and_then(|store| store_location(&store, None)),
+                .and_then(|store| store_location(&store, store.secret_name())),
         };
         Some(())
     }
