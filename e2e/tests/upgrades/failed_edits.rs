@@ -17,16 +17,20 @@ use crate::{cluster::QUIET, once_for, script};
 pub(crate) enum Failure {
     /// The preflight pod can't pull its image.
     Blocked,
-    /// etcd has crashed on an option.
+    /// etcd has crashed on an option that names a missing file.
     RolledBack,
 }
 
 impl Failure {
-    fn etcd_config(self) -> Value {
+    fn edit(self, spec: &mut Value) {
         match self {
-            Self::Blocked => json!({"image": "localhost/etcd:missing"}),
+            Self::Blocked => spec["etcd"] = json!({"image": "localhost/etcd:missing"}),
             Self::RolledBack => {
-                json!({"extraOptions": {"auth-token": "jwt,sign-method=HS256,priv-key=/missing"}})
+                spec["volumes"] = json!([{"name": "jwt", "emptyDir": {}}]);
+                spec["etcd"] = json!({
+                    "volumeMounts": [{"name": "jwt", "mountPath": "/mnt/jwt"}],
+                    "extraOptions": {"auth-token": "jwt,sign-method=HS256,priv-key=/mnt/jwt/key"},
+                });
             }
         }
     }
@@ -44,7 +48,7 @@ pub(crate) async fn scenario(ns: TestNamespace, failure: Failure, all: &Barrier)
     ns.start_etcd(&good).await?;
     ns.etcd_client().await?.put("/before", "kept", None).await?;
     let mut bad = good.clone();
-    bad["spec"]["etcd"] = failure.etcd_config();
+    failure.edit(&mut bad["spec"]);
     ns.apply::<Etcd>(&bad).await?;
     ns.wait_for_error("t1", failure.error()).await?;
     let serves = |etcd: &Etcd| has(etcd, "AllMembersReady");
