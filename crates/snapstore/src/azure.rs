@@ -16,6 +16,7 @@ use crate::{
     bucket_client::{BucketClient, Location},
     error::{ErrorKind, Result, if_found},
     pages::Pages,
+    paths::Paths,
     store::{ByteStream, ListedObject, Object},
     transport::{download, request::Request},
     xml_document::{self, Tags},
@@ -34,10 +35,10 @@ const DETAILS: &[&str] = &[
 impl BucketClient for Client {
     const SCHEME: &'static str = "azure";
 
-    async fn list(&self, location: &Location) -> Result<Vec<ListedObject>> {
+    async fn list(&self, location: &Location, keys: &Paths) -> Result<Vec<ListedObject>> {
         let mut objects = Vec::new();
-        for folder in location.folders() {
-            let blobs = self.list_folder(&folder, &location.action("list")).await?;
+        for folder in location.folders(keys) {
+            let blobs = self.list_folder(&folder, keys, &location.action("list")).await?;
             objects.extend(blobs.into_iter().map(|blob| {
                 let excluded = blob.tags.as_ref().is_some_and(Tags::is_excluded);
                 ListedObject::new(&location.prefix, blob.into(), excluded)
@@ -58,9 +59,10 @@ impl BucketClient for Client {
 }
 
 impl Client {
-    async fn list_folder(&self, prefix: &str, action: &str) -> Result<Vec<xml::Blob>> {
+    /// A listing can't begin after a name, so unwanted blobs are read and dropped.
+    async fn list_folder(&self, prefix: &str, keys: &Paths, action: &str) -> Result<Vec<xml::Blob>> {
         let mut details = DETAILS;
-        let (mut blobs, mut pages) = (Vec::new(), Pages::new(action, prefix));
+        let (mut blobs, mut pages) = (Vec::new(), Pages::new(action, prefix).of(keys));
         let mut marker: Option<String> = None;
         loop {
             let mut query = vec![("restype", "container"), ("comp", "list"), ("prefix", prefix)];
@@ -79,10 +81,11 @@ impl Client {
                 page => page?,
             };
             pages.check(page.blobs.blobs.iter().map(|blob| blob.name.as_str()))?;
-            blobs.extend(page.blobs.blobs);
+            blobs.extend(page.blobs.blobs.into_iter().filter(|blob| pages.wants(&blob.name)));
             // Present but empty on the last page.
             let is_truncated = page.next_marker.as_ref().map(|marker| !marker.is_empty());
-            marker = pages.next(is_truncated, page.next_marker)?;
+            let token = pages.next(is_truncated, page.next_marker)?;
+            marker = pages.advance(token)?.and_then(|start| start.token);
             if marker.is_none() {
                 return Ok(blobs);
             }

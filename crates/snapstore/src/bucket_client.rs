@@ -11,6 +11,7 @@ use md5::{Digest as _, Md5};
 use crate::{
     body::{Body, CommitCheck, Content},
     error::{Error, ErrorKind, Result},
+    paths::Paths,
     store::{ByteStream, Immutability, ListedObject, Object},
 };
 
@@ -20,8 +21,8 @@ pub(crate) trait BucketClient: UploadClient + fmt::Debug + 'static {
     /// The scheme of locations: `s3` in `s3://bucket/prefix`.
     const SCHEME: &'static str;
 
-    /// Lists the [folders](Location::folders) of a store.
-    async fn list(&self, location: &Location) -> Result<Vec<ListedObject>>;
+    /// Lists the [folders](Location::folders) of a store, as far as they have one of the `keys`.
+    async fn list(&self, location: &Location, keys: &Paths) -> Result<Vec<ListedObject>>;
 
     /// See [`ObjectStore::get`](crate::ObjectStore::get).
     async fn get(self: Arc<Self>, object: &Object, range: Option<Range<u64>>) -> Result<ByteStream>;
@@ -78,8 +79,8 @@ impl Location {
         format!("{verb} {}", self.url)
     }
 
-    /// Prefixes of the keys that can be snapshots.
-    pub(crate) fn folders(&self) -> Vec<String> {
+    /// Prefixes of those of the `keys` that can be snapshots.
+    pub(crate) fn folders(&self, keys: &Paths) -> Vec<String> {
         let paths = self
             .file
             .as_deref()
@@ -87,6 +88,7 @@ impl Location {
         paths
             .iter()
             .map(|path| format!("{}{path}", self.prefix))
+            .filter(|folder| keys.has_any_in(folder))
             .collect()
     }
 }

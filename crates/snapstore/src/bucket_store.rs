@@ -11,6 +11,7 @@ use crate::{
     config::StoreConfig,
     credentials::require_secret,
     error::{Error, ErrorKind, Result},
+    paths::Paths,
     reload::Reloading,
     store::{ByteStream, Immutability, ListedObject, Object, ObjectStore},
     upload::upload,
@@ -56,7 +57,7 @@ impl<C: BucketClient> BucketStore<C> {
             prefix: format!("/{prefix}"),
             file: file.clone(),
         };
-        match client.list(&with_slash).await {
+        match client.list(&with_slash, &Paths::all()).await {
             Ok(objects) if !objects.is_empty() => {
                 let detail = format!(
                     "the keys of the backups begin with a slash: move them from \"/{prefix}\" to \"{prefix}\""
@@ -84,10 +85,15 @@ impl<C: BucketClient> ObjectStore for BucketStore<C> {
         self.clients.check()
     }
 
-    async fn list(&self) -> Result<Vec<ListedObject>> {
+    async fn list_paths(&self, paths: &Paths) -> Result<Vec<ListedObject>> {
         let client = self.clients.get()?;
-        let objects = client.list(&self.location).await?;
-        if objects.is_empty() && self.has_leading_slash {
+        // A plain file has a path that is made up.
+        let keys = match self.location.file {
+            Some(_) => Paths::all(),
+            None => paths.below(&self.location.prefix),
+        };
+        let objects = client.list(&self.location, &keys).await?;
+        if objects.is_empty() && self.has_leading_slash && paths.contains("v1/") {
             self.check_keys_with_slash(&client).await?;
         }
         let Some(file) = &self.location.file else {

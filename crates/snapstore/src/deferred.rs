@@ -12,6 +12,7 @@ use crate::{
     body::Body,
     config::StoreConfig,
     error::Result,
+    paths::Paths,
     store::{ByteStream, Immutability, ListedObject, Object, ObjectStore},
 };
 
@@ -53,8 +54,8 @@ impl ObjectStore for DeferredStore {
         self.store()?.check_credentials()
     }
 
-    async fn list(&self) -> Result<Vec<ListedObject>> {
-        self.store()?.list().await
+    async fn list_paths(&self, paths: &Paths) -> Result<Vec<ListedObject>> {
+        self.store()?.list_paths(paths).await
     }
 
     async fn put(&self, path: &str, body: Body) -> Result<Object> {

@@ -189,6 +189,7 @@ struct Inner {
     /// The store's code for the error, if it has sent one.
     code: String,
     is_left_to_lifecycle: bool,
+    is_too_many: bool,
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
 
@@ -200,6 +201,7 @@ impl Error {
             detail: detail.into(),
             code: String::new(),
             is_left_to_lifecycle: false,
+            is_too_many: false,
             source: None,
         }))
     }
@@ -226,6 +228,21 @@ impl Error {
     /// object of the same name, because restores read the oldest version.
     pub fn is_left_to_lifecycle(&self) -> bool {
         self.0.is_left_to_lifecycle
+    }
+
+    /// The error of a listing that exceeds its limit.
+    pub fn too_many(action: &str, limit: usize) -> Self {
+        let detail = format!(
+            "the listing has more than {limit} objects, or too long names: delete foreign objects, and keep fewer delta snapshots"
+        );
+        let mut error = Self::new(ErrorKind::BadResponse, action, detail);
+        error.0.is_too_many = true;
+        error
+    }
+
+    /// Whether a listing has exceeded its limit. One of fewer [`Paths`](crate::Paths) may succeed.
+    pub fn is_too_many(&self) -> bool {
+        self.0.is_too_many
     }
 
     /// Whether S3 has refused credentials that are expired or revoked, which says nothing about their rights.

@@ -16,7 +16,8 @@ pub(crate) use self::client::Client;
 use crate::{
     bucket_client::{BucketClient, Location},
     error::{Error, ErrorKind, Result, if_found},
-    pages::Pages,
+    pages::{Pages, Start},
+    paths::Paths,
     store::{ByteStream, EXCLUDE_TAG, Immutability, ListedObject, Object},
     transport::{download, request::Request},
 };
@@ -73,10 +74,10 @@ struct RetentionPolicy {
 impl BucketClient for Client {
     const SCHEME: &'static str = "gs";
 
-    async fn list(&self, location: &Location) -> Result<Vec<ListedObject>> {
+    async fn list(&self, location: &Location, keys: &Paths) -> Result<Vec<ListedObject>> {
         let mut objects = Vec::new();
-        for folder in location.folders() {
-            let resources = self.list_folder(&folder, &location.action("list")).await?;
+        for folder in location.folders(keys) {
+            let resources = self.list_folder(&folder, keys, &location.action("list")).await?;
             objects.extend(resources.into_iter().map(|resource| {
                 let mark = resource.metadata.get(EXCLUDE_TAG);
                 let excluded = mark.is_some_and(|value| value == "true");
@@ -118,12 +119,16 @@ impl BucketClient for Client {
 }
 
 impl Client {
-    async fn list_folder(&self, prefix: &str, action: &str) -> Result<Vec<Resource>> {
-        let (mut objects, mut pages) = (Vec::new(), Pages::new(action, prefix));
-        let mut token: Option<String> = None;
-        loop {
+    async fn list_folder(&self, prefix: &str, keys: &Paths, action: &str) -> Result<Vec<Resource>> {
+        let (mut objects, mut pages) = (Vec::new(), Pages::new(action, prefix).of(keys));
+        // A token is only valid with the offset of the request that has returned it.
+        let (mut start, mut offset) = (Some(pages.start()), None);
+        while let Some(Start { token, after }) = start {
+            let token = token.filter(|_| after.is_none());
+            offset = after.or(offset);
             let mut query = vec![("prefix", prefix)];
             query.extend(token.as_deref().map(|token| ("pageToken", token)));
+            query.extend(offset.as_deref().map(|key| ("startOffset", key)));
             let request = Request {
                 query,
                 ..Request::new(Method::GET, &self.objects)
@@ -138,12 +143,11 @@ impl Client {
             if let Some(resource) = page.items.iter().find(has_no_size) {
                 return Err(bad(format!("{:?} has no size", resource.name)));
             }
-            objects.extend(page.items);
-            token = pages.next_by_token(page.next_page_token)?;
-            if token.is_none() {
-                return Ok(objects);
-            }
+            objects.extend(page.items.into_iter().filter(|item| pages.wants(&item.name)));
+            let token = pages.next_by_token(page.next_page_token)?;
+            start = pages.advance(token)?;
         }
+        Ok(objects)
     }
 }
 

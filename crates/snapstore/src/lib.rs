@@ -20,6 +20,7 @@ mod encryption;
 pub mod ending;
 mod environment;
 mod error;
+mod excerpt;
 mod gcs;
 pub mod lineage;
 mod listing;
@@ -29,6 +30,7 @@ mod manifest_index;
 pub mod name;
 mod open;
 mod pages;
+mod paths;
 mod probe;
 mod rate;
 mod reading_thread;
@@ -53,9 +55,11 @@ pub use crate::{
     encryption::Encryption,
     environment::Environment,
     error::{Error, ErrorKind, Result},
+    excerpt::{Extent, MIN_REVISION_BUMP, Omitted, Point},
     listing::{Chunk, Layout, Listing, OrphanedManifest, StoredSnapshot, UnknownObject},
     manifest_index::ManifestIndex,
     name::SnapshotName,
+    paths::{MAX_LISTED_OBJECTS, Paths},
     rate::MinimumRate,
     retry::RetryPolicy,
     snapshot_store::SnapshotStore,

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::{
+    excerpt::Omitted,
     manifest,
     name::{NameError, SnapshotName},
     store::{ListedObject, Object},
@@ -107,7 +108,7 @@ impl UnknownObject {
     }
 }
 
-/// Everything below the store's `v2/` and `v1/`.
+/// Everything below the store's `v2/` and `v1/`, except what is `omitted`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
     /// Ascending, see [`SnapshotName`]. Includes excluded ones.
@@ -117,6 +118,7 @@ pub struct Listing {
     /// New snapshots without a manifest, if signatures are required: the manifest may follow.
     pub awaiting_manifest: Vec<StoredSnapshot>,
     pub unknown: Vec<UnknownObject>,
+    pub omitted: Omitted,
 }
 
 impl Listing {

@@ -23,6 +23,7 @@ use crate::{
     body::{Body, Content, READ_SIZE},
     config::StoreConfig,
     error::{Error, ErrorKind, Result},
+    paths::Paths,
     store::{ByteStream, Immutability, ListedObject, Object, ObjectStore},
 };
 
@@ -166,10 +167,10 @@ impl ObjectStore for LocalStore {
         &self.location
     }
 
-    async fn list(&self) -> Result<Vec<ListedObject>> {
+    async fn list_paths(&self, paths: &Paths) -> Result<Vec<ListedObject>> {
         let action = format!("list {}", self.location);
         self.check_container(&action).await?;
-        let (root, file) = (self.root.clone(), self.file.clone());
+        let (root, file, wanted) = (self.root.clone(), self.file.clone(), paths.clone());
         let walk = move || {
             if let Some(file) = file {
                 return match describe(&root.join(file)) {
@@ -179,11 +180,15 @@ impl ObjectStore for LocalStore {
             }
             let mut found = Vec::new();
             for layout in ["v1", "v2"] {
-                walk(&root, layout, &mut found)?;
+                walk(&root, layout, &wanted, &mut found)?;
             }
             Ok(found)
         };
-        self.run(&action, walk).await
+        let found = self.run(&action, walk).await?;
+        if found.len() > paths.limit {
+            return Err(Error::too_many(&action, paths.limit));
+        }
+        Ok(found)
     }
 
     async fn put(&self, path: &str, body: Body) -> Result<Object> {
@@ -308,19 +313,22 @@ fn read_at(file: &File, range: &Range<u64>) -> io::Result<Bytes> {
     Ok(chunk.into())
 }
 
-/// Adds all files below `root/folder`.
-fn walk(root: &Path, folder: &str, found: &mut Vec<ListedObject>) -> io::Result<()> {
+/// Adds the files below `root/folder` that have one of the `paths`, until they are more than the limit.
+fn walk(root: &Path, folder: &str, paths: &Paths, found: &mut Vec<ListedObject>) -> io::Result<()> {
     let entries = match fs::read_dir(root.join(folder)) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
     for entry in entries {
+        if found.len() > paths.limit {
+            break;
+        }
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let path = format!("{folder}/{name}");
         if entry.file_type()?.is_dir() {
-            walk(root, &path, found)?;
-        } else if !name.starts_with(UPLOAD_PREFIX) {
+            walk(root, &path, paths, found)?;
+        } else if !name.starts_with(UPLOAD_PREFIX) && paths.contains(&path) {
             match describe(&entry.path()) {
                 Ok(object) => found.push(ListedObject {
                     path,

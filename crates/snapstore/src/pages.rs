@@ -1,27 +1,40 @@
 //! Checks listings that consist of pages. A faulty store must cause an error, neither an incomplete listing
-//! nor an endless one.
+//! nor an endless one. Also says where the next page begins, so that unwanted keys are skipped.
 
 use std::{
     collections::{HashSet, hash_map::DefaultHasher},
     hash::{Hash as _, Hasher as _},
 };
 
-use crate::error::{Error, ErrorKind, Result};
+use crate::{
+    error::{Error, ErrorKind, Result},
+    paths::{MAX_LISTED_OBJECTS, Paths},
+};
 
-/// No cluster has as many backups.
-const MAX_OBJECTS: usize = 500_000;
+/// Keys that a store may send although they aren't wanted, because it can't skip them.
+const MAX_SKIPPED: usize = 100 * MAX_LISTED_OBJECTS;
 
 /// Bytes of all keys. Whoever writes the bucket can make keys several times as long as those of backups.
-const MAX_KEY_BYTES: usize = 128 << 20;
+const MAX_KEY_BYTES: usize = 256 * MAX_LISTED_OBJECTS;
 
 /// Empty pages in a row. Some stores have them where many objects were deleted.
 const MAX_EMPTY_PAGES: usize = 1000;
+
+/// Where a page begins.
+#[derive(Debug, Default)]
+pub(crate) struct Start {
+    /// The store's own way to continue. `None` for the first page.
+    pub(crate) token: Option<String>,
+    /// If the keys up to this one aren't wanted. A store that can begin after a key takes this instead of the token.
+    pub(crate) after: Option<String>,
+}
 
 /// The pages of one listing.
 #[derive(Debug)]
 pub(crate) struct Pages<'a> {
     action: &'a str,
     prefix: &'a str,
+    keys: Paths,
     /// Whether the entries of a key may continue on the next page.
     has_versions: bool,
     /// Hashes of all previous tokens.
@@ -29,6 +42,7 @@ pub(crate) struct Pages<'a> {
     /// The last key of the previous pages.
     last: Option<String>,
     objects: usize,
+    wanted: usize,
     key_bytes: usize,
     empty: usize,
 }
@@ -39,10 +53,12 @@ impl<'a> Pages<'a> {
         Self {
             action,
             prefix,
+            keys: Paths::all(),
             has_versions: false,
             tokens: HashSet::new(),
             last: None,
             objects: 0,
+            wanted: 0,
             key_bytes: 0,
             empty: 0,
         }
@@ -54,6 +70,42 @@ impl<'a> Pages<'a> {
             has_versions: true,
             ..Self::new(action, prefix)
         }
+    }
+
+    /// Restricts the listing to these keys.
+    pub(crate) fn of(mut self, keys: &Paths) -> Self {
+        self.keys = keys.clone();
+        self
+    }
+
+    pub(crate) fn wants(&self, key: &str) -> bool {
+        self.keys.contains(key)
+    }
+
+    /// Where the first page begins.
+    pub(crate) fn start(&self) -> Start {
+        let first = self.keys.first_from(self.prefix);
+        Start {
+            token: None,
+            after: first.filter(|first| *first != self.prefix).map(str::to_owned),
+        }
+    }
+
+    /// Where the next page begins, given the store's `token` for it. `None` if no wanted key can follow.
+    pub(crate) fn advance(&self, token: Option<String>) -> Result<Option<Start>> {
+        let last = self.last.as_deref().unwrap_or(self.prefix);
+        let next = self.keys.first_from(last);
+        let Some((token, next)) = token.zip(next.filter(|next| next.starts_with(self.prefix))) else {
+            return Ok(None);
+        };
+        if self.wanted >= self.keys.limit {
+            return Err(Error::too_many(self.action, self.keys.limit));
+        }
+        Ok(Some(Start {
+            token: Some(token),
+            // After an empty page, only the token leads on.
+            after: (next != last && self.empty == 0).then(|| next.to_owned()),
+        }))
     }
 
     fn bad(&self, detail: impl Into<String>) -> Error {
@@ -78,14 +130,13 @@ impl<'a> Pages<'a> {
             }
             newest = newest.max(Some(key));
             self.objects += 1;
-            self.key_bytes += key.len();
+            if self.wants(key) {
+                self.wanted += 1;
+                self.key_bytes += key.len();
+            }
         }
-        if self.objects > MAX_OBJECTS || self.key_bytes > MAX_KEY_BYTES {
-            return Err(self.bad(format!(
-                "the listing has more than {MAX_OBJECTS} objects or {MAX_KEY_BYTES} bytes of names: delete \
-                 foreign objects and old backups below {:?}",
-                self.prefix
-            )));
+        if self.wanted > self.keys.limit || self.key_bytes > MAX_KEY_BYTES || self.objects > MAX_SKIPPED {
+            return Err(Error::too_many(self.action, self.keys.limit));
         }
         self.empty = if self.objects == before { self.empty + 1 } else { 0 };
         if self.empty > MAX_EMPTY_PAGES {
@@ -176,12 +227,14 @@ mod tests {
     /// Each page is in order, and another one always follows.
     #[test]
     fn a_listing_that_never_ends_is_given_up() {
-        let mut pages = Pages::new("list", "p/");
-        let failed = (1..=2 * MAX_OBJECTS).find_map(|number| {
+        let mut keys = Paths::all();
+        keys.limit = 5000;
+        let mut pages = Pages::new("list", "p/").of(&keys);
+        let failed = (1..=2 * keys.limit).find_map(|number| {
             let checked = pages.check([format!("p/{number:08}").as_str()]);
             checked.err().map(|error| (number, error.kind()))
         });
-        assert_eq!(failed, Some((MAX_OBJECTS + 1, ErrorKind::BadResponse)));
+        assert_eq!(failed, Some((keys.limit + 1, ErrorKind::BadResponse)));
     }
 
     #[test]

@@ -88,7 +88,7 @@ mod tests {
             "bucket"
         }
 
-        async fn list(&self) -> Result<Vec<ListedObject>> {
+        async fn list_paths(&self, _: &crate::Paths) -> Result<Vec<ListedObject>> {
             Ok(Vec::new())
         }
 

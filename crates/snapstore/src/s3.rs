@@ -18,12 +18,16 @@ use std::{ops::Range, sync::Arc};
 use async_trait::async_trait;
 use http::{HeaderMap, Method};
 use jiff::{SignedDuration, Timestamp};
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
 pub(crate) use self::client::Client;
 use crate::{
     bucket_client::{BucketClient, Location},
     error::{Error, ErrorKind, Result, if_found, if_permitted},
+    excerpt::RARELY,
+    paths::Paths,
+    snapshot_store::lock,
     store::{ByteStream, Immutability, ListedObject, Object},
     transport::{download, headers::text, request::Request},
 };
@@ -34,12 +38,15 @@ const WITHOUT_VERSIONS: &str = "using only the current versions of objects";
 impl BucketClient for Client {
     const SCHEME: &'static str = "s3";
 
-    async fn list(&self, location: &Location) -> Result<Vec<ListedObject>> {
-        let Immutability { versioned, retention } = self.immutability(location).await?;
+    async fn list(&self, location: &Location, keys: &Paths) -> Result<Vec<ListedObject>> {
+        let Immutability { versioned, retention } = match self.recent_immutability().filter(|_| keys.is_routine) {
+            Some(recent) => recent,
+            None => self.immutability(location).await?,
+        };
         let mut listed = Vec::new();
-        for folder in location.folders() {
+        for folder in location.folders(keys) {
             let action = location.action("list");
-            for (mut object, excluded) in self.list_folder(&folder, versioned, &action).await? {
+            for (mut object, excluded) in self.list_folder(&folder, keys, versioned, &action).await? {
                 let modified = object.last_modified;
                 object.immutable_until = modified.zip(retention).and_then(|(t, r)| t.checked_add(r).ok());
                 listed.push(ListedObject::new(&location.prefix, object, excluded));
@@ -113,7 +120,9 @@ impl BucketClient for Client {
         } else {
             None
         };
-        Ok(Immutability { versioned, retention })
+        let immutability = Immutability { versioned, retention };
+        *lock(&self.immutability) = Some((immutability, Instant::now()));
+        Ok(immutability)
     }
 
     async fn abort_stale_uploads(&self, location: &Location, started_before: Timestamp) -> Result<u64> {
@@ -135,6 +144,11 @@ impl BucketClient for Client {
 }
 
 impl Client {
+    fn recent_immutability(&self) -> Option<Immutability> {
+        let (immutability, read_at) = (*lock(&self.immutability))?;
+        (read_at.elapsed() < RARELY).then_some(immutability)
+    }
+
     async fn download(&self, object: &Object, range: Option<Range<u64>>) -> Result<ByteStream> {
         match (
             download::read(&self.store, object, range.clone(), self.rate).await,

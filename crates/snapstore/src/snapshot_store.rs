@@ -19,6 +19,7 @@ use crate::{
     digest::{Digest, Hasher},
     encryption::{self, Encryption, Key},
     error::{Error, ErrorKind, Result},
+    excerpt::{self, Extent, Point},
     listing::{Layout, Listing, StoredSnapshot},
     manifest::{self, Attestation, Keyring, Manifest, SignaturePolicy, SnapshotMetadata},
     name::SnapshotName,
@@ -41,6 +42,7 @@ pub struct SnapshotStore {
     pending_manifests: Mutex<HashMap<SnapshotName, PendingManifest>>,
     /// Objects that earlier probes have left in the store, the oldest first. Locked during a probe.
     pub(crate) left_probes: tokio::sync::Mutex<Vec<LeftProbe>>,
+    pub(crate) excerpts: Mutex<excerpt::Memory>,
 }
 
 /// The manifest of a snapshot that was uploaded.
@@ -63,6 +65,7 @@ impl SnapshotStore {
             accepts_unknown_keys: false,
             pending_manifests: Mutex::default(),
             left_probes: tokio::sync::Mutex::default(),
+            excerpts: Mutex::default(),
         }
     }
 
@@ -113,13 +116,18 @@ impl SnapshotStore {
         self.keyring.keys().map(drop)
     }
 
-    /// What is in the store, see [`ObjectStore::list`].
+    /// All that is in the store, see [`ObjectStore::list`]. Requests and memory grow with the history, unlike those of
+    /// [`Self::list_excerpt`].
     pub async fn list(&self) -> Result<Listing> {
-        let mut listing = Listing::classify(self.objects.list().await?);
+        Ok(self.without_awaited(Listing::classify(self.objects.list().await?)))
+    }
+
+    /// Sets the snapshots apart that can't be used yet, because their signature may still be uploading.
+    pub(crate) fn without_awaited(&self, mut listing: Listing) -> Listing {
         if self.signatures() == SignaturePolicy::Required {
             listing.separate_awaiting_manifest(Timestamp::now());
         }
-        Ok(listing)
+        listing
     }
 
     /// Uploads a snapshot and then its manifest, see [`ObjectStore::put`]. An error may mean that only the
@@ -217,8 +225,8 @@ impl SnapshotStore {
     }
 
     async fn find(&self, name: &SnapshotName) -> Result<Option<StoredSnapshot>> {
-        let listing = Listing::classify(self.objects.list().await?);
-        Ok(listing.snapshots.into_iter().find(|stored| stored.name == *name))
+        let listing = self.list_excerpt(&Extent::around([Point::Snapshot(name.clone())])).await?;
+        Ok(listing.stored().find(|stored| stored.name == *name).cloned())
     }
 
     async fn put_pending_manifest(&self, name: &SnapshotName) -> Result<Option<Object>> {
@@ -398,6 +406,6 @@ impl SnapshotStore {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

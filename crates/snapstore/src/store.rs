@@ -9,7 +9,7 @@ use etcd_storage::compression::Compression;
 use futures::stream::BoxStream;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::{body::Body, error::Result, name::SnapshotName};
+use crate::{body::Body, error::Result, name::SnapshotName, paths::Paths};
 
 /// Bytes read from a store.
 pub type ByteStream = BoxStream<'static, Result<Bytes>>;
@@ -31,7 +31,12 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
 
     /// All objects below `v1/` and `v2/` of the prefix, and none of neighboring prefixes. An error says
     /// nothing about what is there: *unknown* is not *empty*.
-    async fn list(&self) -> Result<Vec<ListedObject>>;
+    async fn list(&self) -> Result<Vec<ListedObject>> {
+        self.list_paths(&Paths::all()).await
+    }
+
+    /// Those objects of [`Self::list`] that have one of the `paths`.
+    async fn list_paths(&self, paths: &Paths) -> Result<Vec<ListedObject>>;
 
     /// Uploads an object to `path` below the prefix. It becomes visible only when it is complete, and its
     /// size and its checksum or etag are compared with what was sent before the call returns. Fails with

@@ -26,7 +26,8 @@ pub(crate) use self::client::Client;
 use crate::{
     bucket_client::{BucketClient, Location, UploadClient as _},
     error::{Error, ErrorKind, Result, if_found},
-    pages::Pages,
+    pages::{Pages, Start},
+    paths::Paths,
     store::{ByteStream, ListedObject, Object},
     transport::request::{self, Request},
 };
@@ -65,13 +66,13 @@ struct Entry {
 impl BucketClient for Client {
     const SCHEME: &'static str = "swift";
 
-    async fn list(&self, location: &Location) -> Result<Vec<ListedObject>> {
+    async fn list(&self, location: &Location, keys: &Paths) -> Result<Vec<ListedObject>> {
         let action = location.action("list");
         let mut listed = Vec::new();
-        for folder in location.folders() {
-            listed.extend(self.list_below(&folder, &action).await?);
+        for folder in location.folders(keys) {
+            listed.extend(self.list_below(&folder, keys, &action).await?);
         }
-        let objects = self.with_sizes(without_segments(listed), &action).await?;
+        let objects = self.with_sizes(without_segments(listed), keys, &action).await?;
         let listed = objects
             .into_iter()
             .map(|object| ListedObject::new(&location.prefix, object, false));
@@ -86,7 +87,7 @@ impl BucketClient for Client {
     /// object.
     async fn delete(&self, object: &Object) -> Result<()> {
         let action = format!("delete {}", object.key);
-        let segments = self.list_below(&format!("{}/", object.key), &action).await?;
+        let segments = self.list_below(&format!("{}/", object.key), &Paths::all(), &action).await?;
         let segments = segments.into_iter().map(|segment| segment.object.key);
         self.delete_all(vec![object.key.clone()]).await?;
         self.delete_all(segments.collect()).await
@@ -94,11 +95,11 @@ impl BucketClient for Client {
 }
 
 impl Client {
-    async fn list_below(&self, prefix: &str, action: &str) -> Result<Vec<SwiftObject>> {
-        let (mut listed, mut pages) = (Vec::<SwiftObject>::new(), Pages::new(action, prefix));
-        loop {
-            let marker = listed.last().map(|last| last.object.key.clone());
-            let marker = marker.unwrap_or_default();
+    async fn list_below(&self, prefix: &str, keys: &Paths, action: &str) -> Result<Vec<SwiftObject>> {
+        let (mut listed, mut pages) = (Vec::<SwiftObject>::new(), Pages::new(action, prefix).of(keys));
+        let mut start = Some(pages.start());
+        while let Some(Start { token, after }) = start {
+            let marker = after.or(token).unwrap_or_default();
             let request = Request::query(vec![
                 ("format", "json"),
                 ("limit", PAGE_SIZE),
@@ -113,15 +114,15 @@ impl Client {
             let page: Vec<Entry> = serde_json::from_slice(&page)
                 .map_err(|e| Error::new(ErrorKind::BadResponse, action, format!("invalid response: {e}")))?;
             pages.check(page.iter().map(|entry| entry.name.as_str()))?;
-            if page.is_empty() {
-                return Ok(listed);
-            }
-            listed.extend(page.into_iter().map(SwiftObject::from));
+            start = pages.advance(page.last().map(|last| last.name.clone()))?;
+            let wanted = page.into_iter().filter(|entry| pages.wants(&entry.name));
+            listed.extend(wanted.map(SwiftObject::from));
         }
+        Ok(listed)
     }
 
     /// Sets the size of large objects. One that was deleted since the listing keeps that of its manifest.
-    async fn with_sizes(&self, listed: Vec<SwiftObject>, action: &str) -> Result<Vec<Object>> {
+    async fn with_sizes(&self, listed: Vec<SwiftObject>, keys: &Paths, action: &str) -> Result<Vec<Object>> {
         let large = listed.iter().filter(|listed| listed.is_large);
         let versions: HashSet<_> = large.map(|listed| version(&listed.object)).collect();
         let sized = listed
@@ -138,7 +139,7 @@ impl Client {
         let sized = stream::iter(sized).buffered(MAX_PARALLEL_REQUESTS).try_collect();
         let sized = sized.await?;
         let mut sizes = self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
-        sizes.retain(|version, _| versions.contains(version));
+        sizes.retain(|version, _| versions.contains(version) || !keys.contains(&version.0));
         Ok(sized)
     }
 

@@ -204,7 +204,7 @@ mod tests {
             "faulty"
         }
 
-        async fn list(&self) -> Result<Vec<ListedObject>> {
+        async fn list_paths(&self, _: &crate::Paths) -> Result<Vec<ListedObject>> {
             Ok(Vec::new())
         }
 

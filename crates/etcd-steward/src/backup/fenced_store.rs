@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use service::error_chain;
 use snapstore::{
-    Body, ByteStream, Error, ErrorKind, Immutability, ListedObject, Object, ObjectStore, SnapshotStore,
+    Body, ByteStream, Error, ErrorKind, Immutability, ListedObject, Object, ObjectStore, Paths, SnapshotStore,
 };
 
 use super::fence::Fence;
@@ -57,8 +57,8 @@ impl ObjectStore for FencedStore<'_> {
         self.objects.location()
     }
 
-    async fn list(&self) -> Result<Vec<ListedObject>, Error> {
-        self.objects.list().await
+    async fn list_paths(&self, paths: &Paths) -> Result<Vec<ListedObject>, Error> {
+        self.objects.list_paths(paths).await
     }
 
     async fn put(&self, path: &str, body: Body) -> Result<Object, Error> {

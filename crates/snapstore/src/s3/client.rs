@@ -17,6 +17,7 @@ use object_store::{
     aws::{AmazonS3, AmazonS3ConfigKey, AwsAuthorizer},
     client::{HttpClient, HttpResponse},
 };
+use tokio::time::Instant;
 
 use super::{
     features::Features,
@@ -27,6 +28,7 @@ use crate::{
     config::{Provider, StoreConfig},
     error::{Error, ErrorKind, Result, invalid},
     rate::MinimumRate,
+    store::Immutability,
     transport::{
         connector::{Connector, client_options, resume_config},
         request::{self, Request, credentials_failed},
@@ -52,6 +54,8 @@ pub(crate) struct Client {
     /// Why objects can't be encrypted as the Secret asks.
     pub(super) encryption_fault: Option<&'static str>,
     features: Mutex<Features>,
+    /// The bucket's settings, and when they were read.
+    pub(super) immutability: Mutex<Option<(Immutability, Instant)>>,
     /// Whether the provider isn't known to enforce `If-None-Match` when it accepts it.
     pub(super) may_ignore_conditions: bool,
     pub(super) rate: MinimumRate,
@@ -110,6 +114,7 @@ impl Client {
                 sha256: settings.checksums,
                 conditional: true,
             }),
+            immutability: Mutex::default(),
             may_ignore_conditions: config.provider != Provider::S3,
             rate: config.retry.rate,
         })

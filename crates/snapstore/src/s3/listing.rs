@@ -8,7 +8,8 @@ use http::Method;
 use super::{WITHOUT_VERSIONS, client::Client, is_version_denied, version_query, xml};
 use crate::{
     error::{Result, if_found, if_permitted, if_supported},
-    pages::Pages,
+    pages::{Pages, Start},
+    paths::Paths,
     store::Object,
     transport::request::Request,
     xml_document::Tags,
@@ -22,18 +23,19 @@ impl Client {
     pub(super) async fn list_folder(
         &self,
         prefix: &str,
+        keys: &Paths,
         versioned: bool,
         action: &str,
     ) -> Result<Vec<(Object, bool)>> {
         let versions = if versioned {
-            if_permitted(self.readable_versions(prefix, action).await, WITHOUT_VERSIONS)?
+            if_permitted(self.readable_versions(prefix, keys, action).await, WITHOUT_VERSIONS)?
         } else {
             None
         };
         let Some((objects, deleted)) = versions else {
-            let objects = match if_supported(self.list_objects(prefix, action).await)? {
+            let objects = match if_supported(self.list_objects(prefix, keys, action).await)? {
                 Some(objects) => objects,
-                None => self.list_objects_v1(prefix, action).await?,
+                None => self.list_objects_v1(prefix, keys, action).await?,
             };
             return Ok(objects.into_iter().map(|object| (object, false)).collect());
         };
@@ -48,8 +50,8 @@ impl Client {
     }
 
     /// Lists the versions. Fails if that brings back deleted objects which the credentials may not read.
-    async fn readable_versions(&self, prefix: &str, action: &str) -> Result<(Vec<Object>, BTreeSet<String>)> {
-        let (objects, deleted) = self.list_versions(prefix, action).await?;
+    async fn readable_versions(&self, prefix: &str, keys: &Paths, action: &str) -> Result<(Vec<Object>, BTreeSet<String>)> {
+        let (objects, deleted) = self.list_versions(prefix, keys, action).await?;
         // Only an object that is readable without its version shows that the right to versions is what lacks. If
         // all are deleted, they stay listed: the store isn't empty.
         let sample = objects.iter().rfind(|object| !deleted.contains(&object.key));
@@ -66,53 +68,51 @@ impl Client {
         Ok((objects, deleted))
     }
 
-    async fn list_objects(&self, prefix: &str, action: &str) -> Result<Vec<Object>> {
-        let (mut objects, mut pages) = (Vec::new(), Pages::new(action, prefix));
-        let mut token: Option<String> = None;
-        loop {
+    async fn list_objects(&self, prefix: &str, keys: &Paths, action: &str) -> Result<Vec<Object>> {
+        let (mut objects, mut pages) = (Vec::new(), Pages::new(action, prefix).of(keys));
+        let mut start = Some(pages.start());
+        while let Some(Start { token, after }) = start {
             let mut query = vec![("list-type", "2"), ("prefix", prefix)];
-            query.extend(token.as_deref().map(|token| ("continuation-token", token)));
+            let after = after.as_deref().map(|key| ("start-after", key));
+            query.extend(after.or(token.as_deref().map(|token| ("continuation-token", token))));
             let page = self.fetch(Request::query(query), action).await?;
             let page: xml::ListObjects = xml::parse(&page, action)?;
             pages.check(page.contents.iter().map(|contents| contents.key.as_str()))?;
-            objects.extend(page.contents.into_iter().map(Object::from));
-            token = pages.next(page.is_truncated, page.next_continuation_token)?;
-            if token.is_none() {
-                return Ok(objects);
-            }
+            objects.extend(wanted(&pages, page.contents));
+            let token = pages.next(page.is_truncated, page.next_continuation_token)?;
+            start = pages.advance(token)?;
         }
+        Ok(objects)
     }
 
     /// For servers without `ListObjectsV2`: a page begins after the last key of the one before.
-    async fn list_objects_v1(&self, prefix: &str, action: &str) -> Result<Vec<Object>> {
-        let (mut objects, mut pages) = (Vec::new(), Pages::new(action, prefix));
-        let mut marker: Option<String> = None;
-        loop {
-            let mut query = vec![("prefix", prefix)];
+    async fn list_objects_v1(&self, prefix: &str, keys: &Paths, action: &str) -> Result<Vec<Object>> {
+        let (mut objects, mut pages) = (Vec::new(), Pages::new(action, prefix).of(keys));
+        let mut start = Some(pages.start());
+        while let Some(Start { token, after }) = start {
+            let (mut query, marker) = (vec![("prefix", prefix)], after.or(token));
             query.extend(marker.as_deref().map(|marker| ("marker", marker)));
             let page: xml::ListObjects =
                 xml::parse(&self.fetch(Request::query(query), action).await?, action)?;
             pages.check(page.contents.iter().map(|contents| contents.key.as_str()))?;
-            marker = pages.next(
-                page.is_truncated,
-                page.contents.last().map(|last| last.key.clone()),
-            )?;
-            objects.extend(page.contents.into_iter().map(Object::from));
-            if marker.is_none() {
-                return Ok(objects);
-            }
+            let last = page.contents.last().map(|last| last.key.clone());
+            let token = pages.next(page.is_truncated, last)?;
+            objects.extend(wanted(&pages, page.contents));
+            start = pages.advance(token)?;
         }
+        Ok(objects)
     }
 
     /// The oldest version of each key, and the keys that have a delete marker.
     pub(super) async fn list_versions(
         &self,
         prefix: &str,
+        keys: &Paths,
         action: &str,
     ) -> Result<(Vec<Object>, BTreeSet<String>)> {
         let (mut objects, mut deleted): (Vec<Object>, _) = (Vec::new(), BTreeSet::new());
-        let mut pages = Pages::with_versions(action, prefix);
-        let mut marker: Option<Marker> = None;
+        let mut pages = Pages::with_versions(action, prefix).of(keys);
+        let mut marker = Marker::new(pages.start().after, None);
         loop {
             let query = Marker::query(marker.as_ref(), prefix, "versions", "version-id-marker");
             let page = self.fetch(Request::query(query), action).await?;
@@ -120,8 +120,9 @@ impl Client {
             let markers = page.delete_markers.iter().map(|marker| &marker.key);
             let keys = page.versions.iter().map(|version| &version.key).chain(markers);
             pages.check(keys.map(String::as_str))?;
-            deleted.extend(page.delete_markers.into_iter().map(|marker| marker.key));
-            for version in page.versions.into_iter().map(Object::from) {
+            let markers = page.delete_markers.into_iter().map(|marker| marker.key);
+            deleted.extend(markers.filter(|key| pages.wants(key)));
+            for version in wanted(&pages, page.versions) {
                 match objects.last_mut().filter(|last| last.key == version.key) {
                     // The versions of a key are sorted from newest to oldest.
                     Some(last) => *last = version,
@@ -174,6 +175,11 @@ impl Client {
     }
 }
 
+fn wanted(pages: &Pages<'_>, page: Vec<xml::Contents>) -> impl Iterator<Item = Object> {
+    let wanted = page.into_iter().filter(|contents| pages.wants(&contents.key));
+    wanted.map(Object::from)
+}
+
 /// Where the next page starts in a listing with several entries per key.
 struct Marker {
     key: String,
@@ -190,7 +196,8 @@ impl Marker {
     fn next(pages: &mut Pages<'_>, is_truncated: Option<bool>, next: Option<Self>) -> Result<Option<Self>> {
         let token = next.as_ref().map(|next| format!("{}\0{}", next.key, next.id));
         let token = pages.next(is_truncated, token)?;
-        Ok(token.and(next))
+        let start = pages.advance(token)?;
+        Ok(start.and_then(|start| Self::new(start.after, None).or(next)))
     }
 
     /// The query for the first page, or for the one at `marker`.

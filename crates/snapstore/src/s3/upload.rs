@@ -16,6 +16,7 @@ use crate::{
     body::{CommitCheck, Content},
     bucket_client::{Checksum, ObjectHead, UploadClient, UploadContext},
     error::{Error, ErrorKind, Result, if_found},
+    paths::Paths,
     store::Object,
     transport::{
         headers::{self, text},
@@ -109,7 +110,7 @@ impl Client {
         if matches!(version.as_deref(), None | Some("null")) {
             return Ok(None);
         }
-        let (oldest, deleted) = self.list_versions(key, action).await?;
+        let (oldest, deleted) = self.list_versions(key, &Paths::all(), action).await?;
         // The name of a deleted object is free again, as it is for `If-None-Match`.
         if deleted.contains(key) {
             return Ok(None);

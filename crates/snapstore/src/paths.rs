@@ -1,0 +1,111 @@
+//! The paths that a listing is asked for, as ranges in the order in which stores list them.
+
+use std::ops::Range;
+
+/// The most objects in one listing. A week of deltas of one second has 1.2 million, with their manifests.
+pub const MAX_LISTED_OBJECTS: usize = 1_500_000;
+
+/// Paths below the prefix of a store, such as `v2/<name>`.
+#[derive(Debug, Clone)]
+pub struct Paths {
+    /// Ascending and disjoint.
+    ranges: Vec<Range<String>>,
+    /// A listing with more objects fails, see [`Error::is_too_many`](crate::Error::is_too_many).
+    pub(crate) limit: usize,
+    /// Whether the bucket's settings may be those that were read up to an hour ago.
+    pub(crate) is_routine: bool,
+}
+
+impl Paths {
+    /// Every path.
+    pub fn all() -> Self {
+        Self::none().with(String::new()..char::MAX.to_string())
+    }
+
+    pub(crate) fn none() -> Self {
+        Self {
+            ranges: Vec::new(),
+            limit: MAX_LISTED_OBJECTS,
+            is_routine: false,
+        }
+    }
+
+    #[must_use]
+    pub(crate) fn with(self, range: Range<String>) -> Self {
+        let mut paths = self.without(&range);
+        let at = paths.ranges.partition_point(|own| own.start < range.start);
+        paths.ranges.insert(at, range);
+        paths
+    }
+
+    #[must_use]
+    pub(crate) fn without(mut self, gap: &Range<String>) -> Self {
+        let rest = self.ranges.iter().flat_map(|own| {
+            let before = own.start.clone()..(&own.end).min(&gap.start).clone();
+            [before, (&own.start).max(&gap.end).clone()..own.end.clone()]
+        });
+        self.ranges = rest.filter(|range| !range.is_empty()).collect();
+        self
+    }
+
+    /// The same paths as keys of a bucket.
+    pub(crate) fn below(&self, prefix: &str) -> Self {
+        let key = |path: &String| format!("{prefix}{path}");
+        let ranges = self.ranges.iter().map(|range| key(&range.start)..key(&range.end));
+        Self {
+            ranges: ranges.collect(),
+            ..*self
+        }
+    }
+
+    /// Whether a listing has to include this path.
+    pub fn contains(&self, path: &str) -> bool {
+        self.first_from(path) == Some(path)
+    }
+
+    /// Whether any of these paths begins with `folder`.
+    pub(crate) fn has_any_in(&self, folder: &str) -> bool {
+        self.first_from(folder)
+            .is_some_and(|first| first.starts_with(folder))
+    }
+
+    /// The first of these paths that isn't before `path`.
+    pub(crate) fn first_from<'a>(&'a self, path: &'a str) -> Option<&'a str> {
+        let at = self.ranges.partition_point(|range| range.end.as_str() <= path);
+        Some(self.ranges.get(at)?.start.as_str().max(path))
+    }
+}
+
+/// The paths that begin with `prefix`, which is ASCII.
+pub(crate) fn starting_with(prefix: &str) -> Range<String> {
+    // The end may be sent to a store as the place to continue, so it is the next text in ASCII, and no rare character.
+    let mut end = prefix.as_bytes().to_vec();
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    prefix.to_owned()..String::from_utf8_lossy(&end).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_are_added_and_taken_away() {
+        let paths = Paths::all().without(&starting_with("v1/"));
+        let paths = paths.without(&starting_with("v2/I")).with(starting_with("v2/Incr-5"));
+        for (path, expected) in [
+            ("v1/a", false),
+            ("v2/Full", true),
+            ("v2/Incr-4", false),
+            ("v2/Incr-51", true),
+            ("v2/Incr-6", false),
+            ("v2/Manifest", true),
+        ] {
+            assert_eq!(paths.contains(path), expected, "{path}");
+            assert_eq!(paths.below("p/").contains(&format!("p/{path}")), expected);
+        }
+        assert_eq!(paths.first_from("v2/Incr-4"), Some("v2/Incr-5"));
+        assert!(paths.has_any_in("v2/") && !paths.has_any_in("v1/"));
+    }
+}
