@@ -93,7 +93,7 @@ pub(crate) async fn report(
         });
         reread = reread_after(expiries, referenced.read_at.as_second());
     }
-    report_changes(ctx.operator, etcd, &done.changes).await;
+    report_changes(ctx, etcd, &done.changes).await;
     let regrant = done.regrant_after;
     let delay = async {
         let mut diagnosis = diagnose(ctx, etcd).await?;
@@ -190,12 +190,15 @@ pub(crate) async fn report_error(context: &Context, etcd: &Etcd, code: &str, des
 
 /// Publishes an Event if objects were missing although the spec had been reconciled before, and for the unwise settings
 /// of a new spec.
-async fn report_changes(context: &Context, etcd: &Etcd, changes: &Changes) {
+async fn report_changes(ctx: StepContext<'_>, etcd: &Etcd, changes: &Changes) {
+    let context = ctx.operator;
     if !changes.is_empty() {
         info!(created = ?changes.created, updated = ?changes.updated, "applied");
     }
     if !is_observed(etcd) && !changes.is_empty() {
-        let note = warnings::unwise_settings(&etcd.spec).join(". ");
+        let mut sentences = warnings::unwise_settings(&etcd.spec);
+        sentences.extend(warnings::untested_version(wanted_image(ctx, etcd)));
+        let note = sentences.join(". ");
         if !note.is_empty() {
             let events = &context.events;
             events.warning(etcd, "Reconcile", "UnwiseSetting", &note).await;
@@ -206,6 +209,13 @@ async fn report_changes(context: &Context, etcd: &Etcd, changes: &Changes) {
         let events = &context.events;
         events.normal(etcd, "Reconcile", "Repaired", note).await;
     }
+}
+
+/// The image of etcd that the members are to run.
+fn wanted_image<'a>(ctx: StepContext<'a>, etcd: &'a Etcd) -> &'a str {
+    pinned_image(ctx, etcd)
+        .or_else(|| etcd.spec.etcd_image())
+        .unwrap_or(&ctx.config.images.etcd)
 }
 
 /// Writes this controller's part of the status. Without `tls`, the status keeps what it says about the certificates.
@@ -226,9 +236,7 @@ pub(crate) async fn write_status(
         let members = ctx.caches.etcd_members_of(etcd);
         members.iter().map(|member| member.name_any()).collect()
     });
-    let image = pinned_image(ctx, etcd)
-        .or_else(|| etcd.spec.etcd_image())
-        .unwrap_or(&ctx.config.images.etcd);
+    let image = wanted_image(ctx, etcd);
     let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
     let target = versions.and_then(|running| target(&running, image));
     // Descriptions of faults may count attempts, so only a new code gets an Event.

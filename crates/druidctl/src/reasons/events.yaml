@@ -53,7 +53,7 @@ sections:
     meaning: The [restricted profile](../security.md) would refuse the members' ServiceAccount or, on a task, the Job of a copy.
   - reasons: [UnwiseSetting]
     with: Warning
-    meaning: A size or a timeout in the new spec is most likely a mistake. It is applied all the same.
+    meaning: A size or a timeout in the new spec is most likely a mistake, or its etcd is newer than the [tested versions](../reference/versions.md). It is applied all the same.
   - reasons: [RolloutBlocked, PodRefused]
     with: Warning
     meaning: Outdated pods or volumes, or a lost volume, aren't replaced. The message shows why.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use api::{
+    etcd_version::{EtcdVersion, TESTED_RELEASES},
     quantity::from_bytes,
     v1alpha1::{ClientServiceConfig, EtcdSpec},
 };
@@ -78,6 +79,19 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
     warnings
 }
 
+/// A sentence if the tag of etcd's image names a later version than Druid's tests run with. Such a version may store its
+/// data in another way, which only a restore would show.
+pub(super) fn untested_version(image: &str) -> Option<String> {
+    let newest = *TESTED_RELEASES.end();
+    let release = EtcdVersion::of_image(image)?.release();
+    (release > newest).then(|| {
+        format!(
+            "etcd {release} is newer than {newest}, the last version that this Druid is tested with: update Druid, or \
+             set spec.etcd.image to a tested version"
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -124,6 +138,22 @@ mod tests {
             let warnings = unwise_settings(&serde_json::from_value(spec).unwrap());
             let fields = warnings.iter().filter_map(|warning| warning.split(' ').next());
             assert!(fields.eq(field), "{field:?}: {warnings:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_version_after_the_tested_ones_has_a_warning() {
+        let newest = *TESTED_RELEASES.end();
+        let next = newest.next_release();
+        for (tag, is_untested) in [
+            (format!("v{newest}.99"), false),
+            ("3.4.40".to_owned(), false),
+            ("latest".to_owned(), false),
+            (next.to_string(), true),
+            (format!("v{next}.0-rc.1@sha256:0123"), true),
+        ] {
+            let warning = untested_version(&format!("etcd:{tag}"));
+            assert_eq!(warning.is_some(), is_untested, "{tag}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Changes of etcd's minor version: what is done before new pods get the new image.
 
+use api::etcd_version::TESTED_RELEASES;
 use k8s_openapi::api::core::v1::Pod;
 use steward_proto::v1::OperationState;
 
@@ -345,4 +346,20 @@ async fn a_new_default_image_waits_until_it_is_due_and_possible() {
     });
     reconcile(&server, "main", with_default("3.6.16")).await.unwrap();
     assert_eq!(image(&server), "etcd:3.6.16");
+}
+
+#[tokio::test]
+async fn an_untested_version_is_applied_with_a_warning() {
+    let (server, next) = (Server::new(), TESTED_RELEASES.end().next_release());
+    let mut manifest = etcd("main", 3);
+    manifest["spec"]["etcd"]["image"] = json!(format!("etcd:{next}.0"));
+    server.put::<Etcd>(manifest);
+    reconcile(&server, "main", Config::default()).await.unwrap();
+    let requests = server.requests();
+    let warning = requests
+        .iter()
+        .find(|request| request.body["reason"] == "UnwiseSetting");
+    let note = warning.unwrap().body["note"].as_str().unwrap();
+    assert!(note.starts_with(&format!("etcd {next} is newer")), "{note}");
+    assert_eq!(image(&server), format!("etcd:{next}.0"));
 }
