@@ -108,10 +108,13 @@ impl Entries {
         receiver
     }
 
-    /// The oldest operation, if it is done and has to leave the registry.
+    /// The oldest operation that is done, if it has to leave the registry. Running ones are passed over, or one that hangs
+    /// would keep all later ones.
     fn expired(&self) -> Option<String> {
-        let oldest = self.order.front()?;
-        let ended = self.by_id.get(oldest)?.operation.borrow().end_time?;
+        let (oldest, ended) = self.order.iter().find_map(|id| {
+            let ended = self.by_id.get(id)?.operation.borrow().end_time?;
+            Some((id, ended))
+        })?;
         let ended = SystemTime::try_from(ended).ok();
         let age = ended.and_then(|ended| ended.elapsed().ok()).unwrap_or_default();
         (age > RETENTION || self.order.len() >= MAX_OPERATIONS).then(|| oldest.clone())
@@ -119,7 +122,7 @@ impl Entries {
 
     fn insert(&mut self, id: String, (type_, request_id): (&'static str, &str), entry: Entry) {
         while let Some(expired) = self.expired() {
-            self.order.pop_front();
+            self.order.retain(|id| *id != expired);
             self.by_id.remove(&expired);
             self.by_request.retain(|_, id| *id != expired);
         }

@@ -154,3 +154,16 @@ async fn the_oldest_operations_leave_the_registry() {
     }
     assert_eq!(operations.list().len(), MAX_OPERATIONS);
 }
+
+#[tokio::test]
+async fn an_operation_that_hangs_stays_and_keeps_no_others() {
+    let operations = Operations::default();
+    let hanging = operations.start_internal("Compact", |_| std::future::pending());
+    for _ in 0..5 * MAX_OPERATIONS {
+        let operation = operations.start_internal("Compact", |_| async { Ok(done()) });
+        wait(operation, None).await;
+    }
+    assert_eq!(operations.list().len(), MAX_OPERATIONS);
+    let id = hanging.borrow().id.clone();
+    assert!(operations.get(&id).is_some());
+}
