@@ -134,15 +134,11 @@ fn observed_by(
 ) -> impl Stream<Item = Result<Guarded<Lease>, watcher::Error>> + Send + 'static {
     events.inspect(move |event| match event {
         Ok(guarded) => {
-            let exists = leases
-                .get(&guarded.namespace_any(), &guarded.name_any())
-                .is_some();
-            match &guarded.0 {
-                Ok(lease) if exists => {
-                    heartbeats.observe(lease, clock::now());
-                }
-                Ok(lease) => heartbeats.forget(lease),
-                Err(_) => {}
+            let (namespace, name) = (guarded.namespace_any(), guarded.name_any());
+            if leases.get(&namespace, &name).is_none() {
+                heartbeats.forget(&namespace, &name);
+            } else if let Ok(lease) = &guarded.0 {
+                heartbeats.observe(lease, clock::now());
             }
         }
         Err(_) => heartbeats.interrupted(clock::now()),
@@ -357,6 +353,7 @@ impl Custodian {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
     use kube::{
         core::DeserializeGuard,
         runtime::{reflector, watcher::Event},
@@ -423,6 +420,33 @@ mod tests {
             let etcd = serde_json::from_value(etcd).unwrap();
             let found = creation_time_left(&etcd, created + Duration::from_secs(seconds));
             assert_eq!(found, left.map(Duration::from_secs), "{seconds} {status}");
+        }
+    }
+
+    #[test]
+    fn a_deleted_lease_is_forgotten_even_if_it_cannot_be_decoded() {
+        let at = |text: &str| text.parse::<Timestamp>().unwrap();
+        let metadata = json!({"name": "main-0", "namespace": "ns"});
+        let manifest = |renew_time: &str| json!({"metadata": metadata, "spec": {"renewTime": renew_time}});
+        let (first, second) = ("2026-01-01T00:00:00.000000Z", "2026-06-01T00:00:00.000000Z");
+        for (last, is_decoded) in [(first, true), ("no time", false)] {
+            let heartbeats = Arc::new(Heartbeats::new(at(first)));
+            let observe = |renew_time: &str| {
+                let lease: Lease = serde_json::from_value(manifest(renew_time)).unwrap();
+                heartbeats.observe(&lease, at("2027-01-01T00:00:00Z"))
+            };
+            observe(first);
+            let deleted: Guarded<Lease> = serde_json::from_value(manifest(last)).unwrap();
+            assert_eq!(deleted.0.is_ok(), is_decoded);
+            let leases: Cache<Lease> = std::iter::empty::<Guarded<Lease>>().collect();
+            let events = observed_by(
+                Arc::clone(&heartbeats),
+                futures::stream::iter([Ok(deleted)]),
+                leases,
+            );
+            assert_eq!(events.count().now_or_never(), Some(1));
+            // Only the first heartbeat of a Lease counts with its own time.
+            assert_eq!(observe(second), Some(at(second)), "{last}");
         }
     }
 }

@@ -59,8 +59,8 @@ impl Heartbeats {
     }
 
     /// To be called when a Lease was deleted.
-    pub fn forget(&self, lease: &Lease) {
-        lock(&self.newest).remove(&ObjectRef::from_obj(lease));
+    pub fn forget(&self, namespace: &str, name: &str) {
+        lock(&self.newest).remove(&ObjectRef::<Lease>::new(name).within(namespace));
     }
 }
 
