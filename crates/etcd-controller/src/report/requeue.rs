@@ -82,4 +82,12 @@ mod tests {
         assert_eq!(error.reason(), "InvalidSpec");
         assert!(matches!(error.retry(), Retry::After(wait) if wait == limit));
     }
+
+    /// Only a reconcile renews certificates, and a spec may stay invalid for longer than they last.
+    #[test]
+    fn an_invalid_spec_is_reconciled_again_without_a_change() {
+        let invalid = ValidateError::Port("spec.backup.port");
+        let error = no_later_than(Err(invalid.into()), None).unwrap_err();
+        assert_eq!(error.retry(), Retry::After(RESYNC_INTERVAL));
+    }
 }

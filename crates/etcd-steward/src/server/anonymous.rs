@@ -178,4 +178,15 @@ mod tests {
             [INTERVAL, Duration::ZERO]
         );
     }
+
+    /// Each new pod of a caller has another address.
+    #[tokio::test(start_paused = true)]
+    async fn a_year_of_callers_leaves_only_the_last_address() {
+        let limits = AnonymousSnapshots::default();
+        for day in 0..365 {
+            limits.count(IpAddr::from([0x2001_u16, 0xdb8, 0, 0, 0, 0, 0, day]));
+            tokio::time::advance(Duration::from_hours(24)).await;
+        }
+        assert_eq!(limits.addresses().len(), 1);
+    }
 }

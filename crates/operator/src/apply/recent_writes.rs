@@ -129,4 +129,17 @@ mod tests {
         assert_eq!(state("main", "10"), CacheState::Current);
         assert_eq!(state("main", "11"), CacheState::Current);
     }
+
+    /// No cache shows these writes, as when their objects are deleted at once.
+    #[tokio::test(start_paused = true)]
+    async fn a_year_of_writes_leaves_those_of_an_hour() {
+        let writes = RecentWrites::default();
+        for day in 0..365 {
+            writes.record(&object(&format!("day-{day}"), "1"));
+            tokio::time::advance(MAX_LAG / 2).await;
+            writes.record(&object(&format!("later-{day}"), "2"));
+            assert_eq!(writes.lock().last.len(), 2, "{day}");
+            tokio::time::advance(Duration::from_hours(24)).await;
+        }
+    }
 }

@@ -242,6 +242,8 @@ impl JobState {
 
 #[cfg(test)]
 mod tests {
+    use http::{Request, Response};
+    use kube::client::Body;
     use serde_json::{Value, from_value, json};
     use service::job_report::JobReport;
 
@@ -293,5 +295,19 @@ mod tests {
             let state = state(&json!({"containerStatuses": [exited("prove", 1, &report)]}));
             assert_eq!(matches!(state, JobState::Ended(_)), !retryable, "{state:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_year_of_daily_jobs_leaves_only_the_newest_pods() {
+        let (api_server, _) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
+        let client = kube::Client::new(api_server, "default");
+        let context = Context::new(client, "test", "test-0", "ns".to_owned());
+        let runner = JobRunner::new(&context, "steward");
+        for day in 0..365 {
+            runner.remember(from_value(json!({"metadata": {"uid": format!("day-{day}")}})).unwrap());
+        }
+        let pods = runner.remembered();
+        assert_eq!(pods.len(), MAX_REMEMBERED_PODS);
+        assert_eq!(pods[0].metadata.uid.as_deref(), Some("day-364"));
     }
 }

@@ -135,14 +135,20 @@ pub(crate) async fn set_backup_proof(
 
 /// Records the task's intent generation in the Etcd. Call it for one task at a time, with an uncached Etcd.
 pub(crate) async fn record_intent(client: &Client, etcd: &Etcd, own: TaskIntent) -> Result<(), RequestError> {
-    let mut intents = recorded_intents(etcd).to_vec();
-    if intents.contains(&own) {
+    let recorded = recorded_intents(etcd);
+    if recorded.contains(&own) {
         return Ok(());
     }
+    let intents = with_intent(recorded.to_vec(), own);
+    patch(client, etcd, json!({"taskIntents": intents})).await
+}
+
+/// Puts `own` in the place of an intent of the same name, and forgets the oldest beyond [`MAX_TASK_INTENTS`].
+fn with_intent(mut intents: Vec<TaskIntent>, own: TaskIntent) -> Vec<TaskIntent> {
     intents.retain(|other| other.name != own.name);
     intents.push(own);
-    let newest = &intents[intents.len().saturating_sub(MAX_TASK_INTENTS)..];
-    patch(client, etcd, json!({"taskIntents": newest})).await
+    let surplus = intents.len().saturating_sub(MAX_TASK_INTENTS);
+    intents.split_off(surplus)
 }
 
 pub(super) fn recorded_intents(etcd: &Etcd) -> &[TaskIntent] {
@@ -197,5 +203,24 @@ mod tests {
                 "{verdict} {prefix} {key}"
             );
         }
+    }
+
+    /// The API server would refuse a longer list, and with it every further task that has an intent.
+    #[test]
+    fn a_year_of_daily_tasks_leaves_the_newest_intents() {
+        let mut intents = Vec::new();
+        for day in 0..365 {
+            for name in [format!("once-{day}"), "daily".to_owned()] {
+                let intent = TaskIntent {
+                    name,
+                    uid: String::new(),
+                    generation: day,
+                };
+                intents = with_intent(intents, intent);
+            }
+        }
+        assert_eq!(intents.len(), MAX_TASK_INTENTS);
+        assert_eq!(intents[0].name, "once-266");
+        assert_eq!(intents.iter().filter(|intent| intent.name == "daily").count(), 1);
     }
 }

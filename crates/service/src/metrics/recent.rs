@@ -70,4 +70,15 @@ mod tests {
         tokio::time::advance(MAX_UNCHANGED).await;
         assert_eq!(recent.record("quiet", 0), [1, 3]);
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_year_of_new_namespaces_leaves_the_series_of_a_month() {
+        let (recent, mut removed) = (RecentLabels::<u32>::default(), Vec::new());
+        for day in 0..365 {
+            removed.extend(recent.record(&format!("ns-{day}"), day));
+            tokio::time::advance(Duration::from_hours(24)).await;
+        }
+        assert_eq!(removed, (0..335).collect::<Vec<u32>>());
+        assert_eq!(recent.by_namespace.lock().unwrap().len(), 30);
+    }
 }

@@ -196,3 +196,28 @@ fn a_port_without_managed_certificates_has_none_in_the_secret() {
     assert_eq!(left[tls::PEER_CERT], first[tls::PEER_CERT]);
     assert!(ports(&etcd(&json!({})), DOMAIN).is_empty());
 }
+
+/// The first CAs expire after ten years. Reconciles are far more frequent than here, so a certificate that lasts until
+/// the next step is never in use after its expiry.
+#[test]
+fn certificates_are_valid_for_eleven_years_and_old_authorities_go() {
+    let first = renew(None, None, 0);
+    let mut data = first.clone();
+    for days in (0..11 * 365).step_by(60) {
+        data = renew(Some(&data), None, days);
+        for (ca, certificate) in CERTIFICATES {
+            let valid = bundle(&data, certificate)
+                .accepted_by(&bundle(&data, ca))
+                .unwrap();
+            let lasts = [days, days + 60]
+                .iter()
+                .all(|day| valid.contains(&after(*day).as_second()));
+            assert!(lasts, "{certificate} on day {days}");
+        }
+    }
+    for ca in [tls::CLIENT_CA, tls::PEER_CA] {
+        let trusted = bundle(&data, ca);
+        assert_eq!(trusted.to_pem().matches("BEGIN CERTIFICATE").count(), 1, "{ca}");
+        assert!(!trusted.contains(&bundle(&first, ca)), "{ca}");
+    }
+}

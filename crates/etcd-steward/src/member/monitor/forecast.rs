@@ -178,4 +178,14 @@ mod tests {
         let (at, last) = *reports.last().unwrap();
         assert!(last.is_none() && at <= 320, "{reports:?}");
     }
+
+    #[test]
+    fn a_year_leaves_the_samples_of_two_hours() {
+        let mut forecast = Forecast::default();
+        for second in (0..365 * 24 * HOUR).step_by(3600) {
+            let now = Timestamp::from_second(second.cast_signed()).unwrap();
+            forecast.update(now, MIB, || 1000 * MIB);
+        }
+        assert_eq!(forecast.samples.len(), 2);
+    }
 }
