@@ -194,7 +194,8 @@ pub struct AppliedState {
     pub update_pending: bool,
     /// The pod template is the one that has served, because that of the spec hasn't passed its preflight.
     pub is_withheld: bool,
-    /// The defaults that the etcd-controller chose for the pods, in a form that is private to it. The ConfigMap has them too.
+    /// The defaults that the etcd-controller chose for the pods and the schedules, in a form that is private to it. The
+    /// ConfigMap has them too.
     pub pod_defaults: Option<Value>,
     /// The storage class and size in the spec, in a form that is private to the etcd-controller.
     pub storage: Option<Value>,

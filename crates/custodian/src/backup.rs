@@ -93,7 +93,7 @@ pub fn assess(
         ready: in_time,
         by_type,
         valid_until,
-    } = schedule::assess(spec, &reported, before, now);
+    } = schedule::assess(&cluster.etcd, &reported, before, now);
     let ready = match (&mismatch, &newest.up_to_date) {
         // A running backup owner ends a mismatch by beginning a new chain. If that fails, its error is more useful than
         // the mismatch, so the last arm reports it.

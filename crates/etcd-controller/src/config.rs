@@ -26,6 +26,9 @@ pub struct Config {
     pub auto_reconcile: bool,
     /// How many clusters may have their pods replaced at the same time. Broken pods don't count.
     pub max_concurrent_rollouts: usize,
+    /// Which Etcds get times of their own for the schedules that they don't name: `new`, `all` or `none`. With `new`, existing Etcds
+    /// keep their times. Stewards restart if their time changes, but no etcd does.
+    pub spread_schedules: SpreadSchedules,
     /// Puts a finalizer on the Secrets that Etcds name.
     pub protect_secrets: bool,
     /// How often all Secrets of each Etcd and its EtcdUsers are checked for changes, such as `45s`. Each time costs a request for
@@ -58,6 +61,7 @@ impl Default for Config {
             keep_metadata: false,
             auto_reconcile: true,
             max_concurrent_rollouts: 10,
+            spread_schedules: SpreadSchedules::New,
             protect_secrets: false,
             secret_check_interval: None,
             end_lock_outs: true,
@@ -68,6 +72,16 @@ impl Default for Config {
             network_policy: None,
         }
     }
+}
+
+/// Which Etcds get default schedules of their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum SpreadSchedules {
+    /// Those that are created from now on, and those that have them already.
+    New,
+    All,
+    None,
 }
 
 /// Settings for all clusters that come from etcd-druid.

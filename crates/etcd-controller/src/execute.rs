@@ -50,7 +50,10 @@ use crate::{
     certificates::{Certificates, druid_ca::DruidCa},
     config::Config,
     model::{
-        cluster::Tls, error::ReconcileError, progress::Progress, raft_snapshots::RaftSnapshotProgress,
+        cluster::{PodDefaults, Tls},
+        error::ReconcileError,
+        progress::Progress,
+        raft_snapshots::RaftSnapshotProgress,
         snapshot_attempts::SnapshotAttempts,
     },
     objects::{
@@ -85,6 +88,8 @@ pub(crate) struct Executed {
     pub(crate) tls: Option<Tls>,
     pub(crate) rollout: Rollout,
     pub(crate) members: Vec<IntendedMember>,
+    /// The defaults with which the spec was applied, if it was. The caches may not show them yet.
+    pub(crate) defaults: Option<PodDefaults>,
     /// Whether members still join. The disruption budget and their records change once more when they vote.
     pub(crate) has_joiners: bool,
     /// When to try again if the rights for the Etcd's Jobs couldn't be granted.
@@ -160,9 +165,12 @@ impl Executor {
             }
             _ => Box::pin(self.rollouts.only_roll_back(ctx, etcd)).await,
         };
-        let members = match plan.target {
-            Target::Spec(..) if !has_failed => members::of_layout(etcd, &plan.layout),
-            _ => members::of_existing(seen),
+        let (members, defaults) = match &plan.target {
+            Target::Spec(cluster, _) if !has_failed => (
+                members::of_layout(etcd, &plan.layout),
+                Some(cluster.pod.defaults.clone()),
+            ),
+            _ => (members::of_existing(seen), None),
         };
         let has_joiners =
             matches!(plan.target, Target::Spec(..)) && plan.layout.voters < plan.layout.replicas;
@@ -173,6 +181,7 @@ impl Executor {
             tls: plan.tls,
             rollout,
             members,
+            defaults,
             regrant_after: regrant,
             compare_after: self.membership.due_in(etcd),
         })

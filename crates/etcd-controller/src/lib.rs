@@ -43,7 +43,7 @@ use crate::{
 };
 
 pub use crate::{
-    config::{Config, Images, NetworkPeers, Takeover},
+    config::{Config, Images, NetworkPeers, SpreadSchedules, Takeover},
     model::{cluster, error, extra_options},
     objects::{build, read::dereference},
 };

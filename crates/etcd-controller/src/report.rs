@@ -44,6 +44,7 @@ use crate::{
         setup::all_pods_have_template,
     },
     observe::{Observed, ReconcileMode, takeover::pinned_image},
+    target::pod_defaults::recorded_defaults,
     validate::{
         policy,
         tls::{condition, renewal::reread_after},
@@ -264,6 +265,11 @@ pub(crate) async fn write_status(
     }
     if let Some(rollback) = done.and_then(|done| done.rollout.rollback.as_ref()) {
         status["rollback"] = json!(rollback);
+    }
+    let defaults = done.and_then(|done| done.defaults.clone());
+    let defaults = defaults.or_else(|| recorded_defaults(ctx.caches, etcd));
+    if let Some(schedules) = defaults.and_then(|defaults| defaults.schedules(&etcd.spec)) {
+        status["defaultSchedules"] = json!(schedules);
     }
     if let Some(expiry) = tls.first_expiry {
         status["certificatesExpireAt"] = json!(expiry);

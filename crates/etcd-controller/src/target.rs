@@ -17,6 +17,8 @@
 
 pub(crate) mod pod_defaults;
 
+use api::schedule::CronSchedule;
+
 use self::pod_defaults::pod_defaults;
 use crate::{
     certificates::{Certificates, Faults},
@@ -98,7 +100,19 @@ async fn wanted_target<'a>(
     cluster.steward.anonymous_snapshots = ctx.config.anonymous_snapshots && has_store;
     cluster.steward.snapshot_leases = ctx.config.snapshot_leases && has_store;
     cluster.steward.stays_locked_out = !ctx.config.end_lock_outs;
-    let defaults = pod_defaults(ctx.operator, ctx.caches, etcd, &cluster).await?;
+    let defaults = pod_defaults(
+        ctx.operator,
+        ctx.caches,
+        etcd,
+        &cluster,
+        ctx.config.spread_schedules,
+    )
+    .await?;
+    // Stewards don't get the default for defragmentations: they would restart for each edit of the maintenance window.
+    if has_store && cluster.steward.backup.full_snapshot_schedule.is_none() {
+        let own = defaults.schedules(&etcd.spec).and_then(|own| own.full_snapshot);
+        cluster.steward.backup.full_snapshot_schedule = own.map(CronSchedule::new);
+    }
     *cluster = cluster.on_platform(&ctx.operator.platform, defaults);
     Ok(match switch {
         Some(switch) => Target::OperatorSwitch(cluster, switch),

@@ -27,6 +27,7 @@ mod retained;
 mod rollout_stages;
 mod rollouts;
 mod scaling;
+mod schedules;
 mod setups;
 mod take_back;
 mod takeover;

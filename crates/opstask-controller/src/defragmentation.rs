@@ -188,6 +188,7 @@ fn trim(etcd: &mut Etcd) {
     etcd.spec = EtcdSpec {
         replicas: spec.replicas,
         member_name_prefix: spec.member_name_prefix,
+        maintenance: spec.maintenance,
         etcd: EtcdConfig {
             quota: spec.etcd.quota,
             defragmentation_schedule: spec.etcd.defragmentation_schedule,
@@ -209,6 +210,7 @@ fn trim(etcd: &mut Etcd) {
             }),
             recovery: status.recovery,
             selector: status.selector,
+            default_schedules: status.default_schedules,
             defragmentation: status.defragmentation,
             ..EtcdStatus::default()
         }

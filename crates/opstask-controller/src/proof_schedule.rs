@@ -2,11 +2,7 @@
 //! name each time, so that an Etcd never has more than one. The controller also removes a verdict that is about a store
 //! or keys that the Etcd doesn't have any more.
 
-use std::{
-    hash::{DefaultHasher, Hash as _, Hasher as _},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use api::{
     Namespaced, labels, names,
@@ -111,14 +107,7 @@ fn next_start(etcd: &Etcd, last: Option<&EtcdOpsTask>, now: Timestamp) -> Option
         backup_proof(etcd).map(|proof| proof.last_attempt_time.clone()),
         last.and_then(EtcdOpsTask::creation_timestamp),
     ];
-    let mut hasher = DefaultHasher::new();
-    etcd.metadata.uid.hash(&mut hasher);
-    spread(
-        &schedule,
-        times.into_iter().flatten().max()?.0,
-        hasher.finish(),
-        now,
-    )
+    spread(&schedule, times.into_iter().flatten().max()?.0, etcd.seed(), now)
 }
 
 /// When the first proof after `last` starts.

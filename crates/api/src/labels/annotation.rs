@@ -126,7 +126,7 @@ keys! {
     /// The pod template is the one that has served, because that of the spec hasn't passed its preflight.
     WITHHELD = "druid.gardener.cloud/withheld",
         on "StatefulSet", by [EtcdController], for [EtcdController, Custodian];
-    /// The defaults that were chosen for the pods, as JSON.
+    /// The defaults that were chosen for the pods and the schedules, as JSON.
     POD_DEFAULTS = "druid.gardener.cloud/pod-defaults",
         on "StatefulSet, ConfigMap", by [EtcdController], for [EtcdController];
     /// The pod template and the settings with which all members served last, as JSON. It is there until they serve with new ones.

@@ -14,7 +14,7 @@ use api::{
     conditions::{backup_ready, member::LOCKED_OUT, shared},
     duration::InvalidDuration,
     schedule::{InvalidSchedule, Schedule},
-    v1alpha1::{Condition, ConditionStatus, EtcdSpec, UnknownStoreProvider},
+    v1alpha1::{Condition, ConditionStatus, Etcd, UnknownStoreProvider},
 };
 use jiff::Timestamp;
 
@@ -48,11 +48,11 @@ struct BackupSchedule {
 }
 
 impl BackupSchedule {
-    fn new(spec: &EtcdSpec) -> Result<Self, SpecError> {
-        spec.backup_store()?;
-        let spec = &spec.backup;
+    fn new(etcd: &Etcd) -> Result<Self, SpecError> {
+        etcd.spec.backup_store()?;
+        let spec = &etcd.spec.backup;
         Ok(Self {
-            full: spec.full_snapshot_schedule()?,
+            full: etcd.full_snapshot_schedule()?,
             delta_period: spec.delta_snapshot_period()?,
             timeout: spec.snapshot_timeout()?,
         })
@@ -85,12 +85,12 @@ pub(super) struct Timeliness {
 
 /// Compares the reported snapshots with the schedule. `previous` is the last `BackupReady`.
 pub(super) fn assess(
-    spec: &EtcdSpec,
+    etcd: &Etcd,
     reported: &ReportedBackups<'_>,
     previous: Option<&Condition>,
     now: Timestamp,
 ) -> Timeliness {
-    let schedule = match BackupSchedule::new(spec) {
+    let schedule = match BackupSchedule::new(etcd) {
         Ok(schedule) => schedule,
         Err(error) => {
             let unknown = condition(ConditionStatus::Unknown, backup_ready::UNKNOWN, error.to_string());

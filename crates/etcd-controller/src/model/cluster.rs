@@ -10,7 +10,7 @@ use api::{
     steward::{ClusterConfig, RestoreSourceConfig},
     v1alpha1::{
         AdditionalUrls, BackupSpec, BootstrapWithExistingClusterSpec, ClientServiceConfig, CompactionMode,
-        EtcdSpec, FreelistType, MetricsLevel, SchedulingConstraints,
+        DefaultSchedules, EtcdSpec, FreelistType, MetricsLevel, SchedulingConstraints,
     },
 };
 use k8s_openapi::{
@@ -345,7 +345,8 @@ pub struct EtcdOptions {
     pub extra: Map<String, Value>,
 }
 
-/// Settings that the stewards read themselves, as the Etcd has them: the stewards fill in the defaults.
+/// Settings that the stewards read themselves, as the Etcd has them: the stewards fill in the defaults, except for
+/// the Etcd's own schedule of full snapshots.
 #[derive(Debug, Clone)]
 pub struct StewardOptions {
     /// Where the stewards send their traces.
@@ -395,6 +396,15 @@ pub struct PodDefaults {
     /// Whether members prefer different nodes and zones.
     pub spread: bool,
     pub admission: Admission,
+    /// What the Etcd's own default schedules are derived from. With `None`, it has those that all Etcds share.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule_seed: Option<u32>,
+}
+
+impl PodDefaults {
+    pub(crate) fn schedules(&self, spec: &EtcdSpec) -> Option<DefaultSchedules> {
+        self.schedule_seed.map(|seed| DefaultSchedules::new(seed, spec))
+    }
 }
 
 /// The members' data volumes.

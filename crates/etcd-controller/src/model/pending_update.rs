@@ -161,8 +161,7 @@ pub(crate) fn due(etcd: &Etcd, set: &StatefulSet, now: Timestamp) -> Result<Due,
 
 /// When the next maintenance window begins.
 pub(crate) fn next_window(etcd: &Etcd, now: Timestamp) -> Result<Due, InvalidTime> {
-    let maintenance = etcd.spec.maintenance.as_ref();
-    let Some(window) = maintenance.and_then(|maintenance| maintenance.time_window.as_ref()) else {
+    let Some(window) = etcd.spec.time_window() else {
         return Ok(Due::OnRequest);
     };
     Ok(window.next_begin(now)?.map_or(Due::Now, Due::At))

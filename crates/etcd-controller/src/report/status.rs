@@ -38,6 +38,7 @@ pub(crate) const STATUS_FIELDS: &[&str] = &[
     "intendedMembers",
     "awakeReplicas",
     "rollback",
+    "defaultSchedules",
     "lastOperation",
     "lastErrors",
     "targetVersion",

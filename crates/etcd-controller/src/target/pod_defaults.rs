@@ -1,17 +1,18 @@
-//! Chooses the defaults for the pods of a new Etcd, and reads the recorded ones of an existing Etcd.
+//! Chooses the defaults for the pods and the schedules of a new Etcd, and reads the recorded ones of an existing Etcd.
 //!
 //! The defaults are recorded so that neither a change of the namespace nor an update of Druid gives running members
-//! another user, placement or resource limit.
+//! another user, placement, resource limit or schedule.
 
-use api::{AppliedState, conditions::member_fault::POD_NOT_CREATED, names, v1alpha1::Etcd};
+use api::{AppliedState, Namespaced as _, conditions::member_fault::POD_NOT_CREATED, names, v1alpha1::Etcd};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use kube::Resource;
+use kube::{Resource, ResourceExt as _};
 use operator::{
     Context, RequestError,
     children::{controller_of, is_controlled_by},
 };
 
 use crate::{
+    config::SpreadSchedules,
     model::cluster::{PodDefaults, ValidatedCluster},
     objects::read::{caches::Caches, stateful_set::replicas},
 };
@@ -23,8 +24,19 @@ pub(crate) async fn pod_defaults(
     caches: &Caches,
     etcd: &Etcd,
     cluster: &ValidatedCluster,
+    spread_schedules: SpreadSchedules,
 ) -> Result<PodDefaults, RequestError> {
-    let mut defaults = recorded_or_chosen(context, caches, etcd, cluster).await?;
+    let recorded = recorded_defaults(caches, etcd);
+    let kept_seed = recorded.as_ref().and_then(|recorded| recorded.schedule_seed);
+    let has_own_schedules = match spread_schedules {
+        SpreadSchedules::New => kept_seed.is_some() || (recorded.is_none() && cluster.is_forming),
+        SpreadSchedules::All => true,
+        SpreadSchedules::None => false,
+    };
+    let mut defaults = recorded_or_chosen(context, recorded, etcd, cluster).await?;
+    // The lower bits decide the time of the Etcd's proofs.
+    let seed = kept_seed.or_else(|| u32::try_from(etcd.seed() >> 32).ok());
+    defaults.schedule_seed = seed.filter(|_| has_own_schedules);
     let is_restricted = context.policy.is_restricted();
     context
         .platform
@@ -38,21 +50,23 @@ pub(crate) async fn pod_defaults(
     Ok(defaults)
 }
 
+/// The defaults that were applied last; `None` if the Etcd has no objects that record them.
+pub(crate) fn recorded_defaults(caches: &Caches, etcd: &Etcd) -> Option<PodDefaults> {
+    let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
+    // Either object may be missing: the StatefulSet is created again for larger volumes.
+    let set = caches.stateful_sets.get(&namespace, &names::stateful_set(&name));
+    let config = caches.config_maps.get(&namespace, &names::config_map(&name));
+    set.and_then(|set| recorded_on(&*set, etcd))
+        .or_else(|| recorded_on(&*config?, etcd))
+}
+
 /// The recorded defaults. New ones are chosen only for a new cluster, or if the pods can't be created.
 async fn recorded_or_chosen(
     context: &Context,
-    caches: &Caches,
+    recorded: Option<PodDefaults>,
     etcd: &Etcd,
     cluster: &ValidatedCluster,
 ) -> Result<PodDefaults, RequestError> {
-    let (namespace, name) = (&cluster.namespace, &cluster.name);
-    // Either object may be missing: the StatefulSet is created again for larger volumes.
-    let set = caches.stateful_sets.get(namespace, &names::stateful_set(name));
-    let config = caches.config_maps.get(namespace, &names::config_map(name));
-    let recorded = set
-        .and_then(|set| recorded_on(&*set, etcd))
-        .or_else(|| recorded_on(&*config?, etcd));
-
     let lacks_pods = cluster.applied.as_ref().is_some_and(has_no_pods);
     let may_choose = if cluster.is_forming {
         recorded.is_none() || lacks_pods
@@ -67,10 +81,11 @@ async fn recorded_or_chosen(
     let priority_class = cluster.pod.priority_class.as_deref();
     let admission = context
         .platform
-        .admission(&context.client, namespace, priority_class);
+        .admission(&context.client, &cluster.namespace, priority_class);
     Ok(PodDefaults {
         spread: cluster.is_forming || recorded.is_some_and(|recorded| recorded.spread),
         admission: admission.await?,
+        schedule_seed: None,
     })
 }
 

@@ -62,6 +62,8 @@ async fn an_update_of_druid_restarts_nothing() {
         reconcile(&server, "main", Config::default()).await.unwrap();
         assert_eq!(files(), before, "{release}");
         assert!(is_pending(&server), "{release}");
+        let status = server.get::<Etcd>("main").unwrap().status.unwrap();
+        assert_eq!(status.default_schedules, None, "{release}");
         let member: EtcdMember = server.get("main-0").unwrap();
         let running = member.status.clone().unwrap().observed_config_hash.unwrap();
         assert!(member.wants_config(&running), "{release}");

@@ -5,7 +5,8 @@
 //! - An Etcd has at most one automatic task, and the outcome of one is recorded before the next starts.
 //! - A task is created only while `Ready` and `AllMembersReady` are True, since it would be rejected otherwise, and
 //!   never while members join, leave or are recovered.
-//! - A scheduled task starts within [`STARTING_DEADLINE`] of its time, or not at all.
+//! - A scheduled task starts within [`STARTING_DEADLINE`] of its time, or not at all. If Druid has chosen that time in
+//!   the maintenance window, the task also starts before the window ends.
 //!
 //! # Example
 //!
@@ -62,7 +63,7 @@ pub(super) fn decide(
     now: Timestamp,
 ) -> Decision {
     // The etcd-controller reports an invalid spec.
-    let Ok(schedule) = etcd.spec.etcd.defragmentation_schedule() else {
+    let Ok(schedule) = etcd.defragmentation_schedule() else {
         return Decision::Wait(None);
     };
     let next = schedule.next_after(now);
@@ -120,8 +121,13 @@ pub(super) fn decide(
 
 /// The scheduled time for which a task may start now.
 fn due_time(etcd: &Etcd, now: Timestamp) -> Option<Timestamp> {
-    let due = etcd.spec.etcd.defragmentation_schedule().ok()?.last_until(now)?;
-    (now.duration_since(due) < STARTING_DEADLINE).then_some(due)
+    let due = etcd.defragmentation_schedule().ok()?.last_until(now)?;
+    // A window of less than a minute may not contain the scheduled time, and mustn't prevent all defragmentations.
+    let has_window_ended = etcd.defragmentation_window().is_some_and(|window| {
+        let is_open = |time| window.next_begin(time) == Ok(None);
+        is_open(due) && !is_open(now)
+    });
+    (now.duration_since(due) < STARTING_DEADLINE && !has_window_ended).then_some(due)
 }
 
 /// Why no task can start now. The text is in the past tense, because it is recorded for a missed time.

@@ -62,7 +62,8 @@ pub struct BackupSpec {
     pub snapshot_compaction: Option<SnapshotCompactionSpec>,
     /// When a Job proves that the backups restore, and with which resources.
     pub proof: Option<ProofSpec>,
-    /// When full snapshots are taken. Default: `0 */1 * * *`, every hour. Ranges may wrap, like `22-4`.
+    /// When full snapshots are taken. Default: every hour, at the minute in `status.defaultSchedules`, or else at minute 0.
+    /// Ranges may wrap, like `22-4`.
     pub full_snapshot_schedule: Option<CronSchedule>,
     /// Which old backups are deleted. `LimitBased`, the default, keeps the newest ones. `Exponential` keeps all full
     /// snapshots of the current hour, and the last one of each hour of today, of the 7 days before, and of the 4

@@ -51,7 +51,7 @@ pub struct EtcdConfig {
     #[serde(rename = "enableGRPCGateway")]
     pub enable_grpc_gateway: Option<bool>,
     /// When members are defragmented, one after the other, the leader last, if that reclaims space. Default:
-    /// `0 0 */3 * *`.
+    /// every third day, at the time in `status.defaultSchedules`, or else `0 0 */3 * *`.
     pub defragmentation_schedule: Option<CronSchedule>,
     /// Members are also defragmented between the scheduled times, at most once an hour, when one of them would
     /// reclaim this much. 0 is never. Default: a quarter of `quota`; never for a single member, whose clients would

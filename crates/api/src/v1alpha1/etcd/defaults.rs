@@ -1,4 +1,5 @@
-//! What a field means when it isn't set. The CRD carries no defaults, so this is their one place.
+//! What a field means when it isn't set. The CRD carries no defaults, so this is their one place. Those that
+//! differ between Etcds are in `schedules.rs`.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::{
     BackupSpec, CompactionMode, CompressionPolicy, Etcd, EtcdConfig, EtcdSpec, FreelistType,
-    GarbageCollectionPolicy, MetricsLevel, RevisionAfterRestore, VolumeClaimRetention,
+    GarbageCollectionPolicy, MetricsLevel, RevisionAfterRestore, TimeWindow, VolumeClaimRetention,
     VolumeClaimRetentionPolicy,
 };
 use crate::{
@@ -24,7 +25,7 @@ fn duration_or(value: Option<&GoDuration>, default: Duration) -> Result<Duration
     value.map_or(Ok(default), GoDuration::parse)
 }
 
-fn schedule_or(value: Option<&CronSchedule>, default: &str) -> Result<Schedule, InvalidSchedule> {
+pub(super) fn schedule_or(value: Option<&CronSchedule>, default: &str) -> Result<Schedule, InvalidSchedule> {
     value.map_or_else(|| CronSchedule::new(default).parse(), CronSchedule::parse)
 }
 
@@ -111,6 +112,11 @@ impl EtcdSpec {
         after.map(GoDuration::parse).transpose()
     }
 
+    /// The maintenance window.
+    pub fn time_window(&self) -> Option<&TimeWindow> {
+        self.maintenance.as_ref()?.time_window.as_ref()
+    }
+
     pub fn runs_as_root(&self) -> bool {
         self.run_as_root.unwrap_or(false)
     }
@@ -184,13 +190,6 @@ impl EtcdConfig {
         quantity_or(self.quota.as_ref(), 8 * GIB)
     }
 
-    pub fn defragmentation_schedule(&self) -> Result<Schedule, InvalidSchedule> {
-        schedule_or(
-            self.defragmentation_schedule.as_ref(),
-            crate::defragmentation::DEFAULT_SCHEDULE,
-        )
-    }
-
     pub fn snapshot_count(&self) -> i64 {
         self.snapshot_count.unwrap_or(10_000)
     }
@@ -220,6 +219,7 @@ impl BackupSpec {
         self.port.unwrap_or(8080)
     }
 
+    /// The schedule in a steward's configuration. For an Etcd, use [`Etcd::full_snapshot_schedule`].
     pub fn full_snapshot_schedule(&self) -> Result<Schedule, InvalidSchedule> {
         schedule_or(self.full_snapshot_schedule.as_ref(), "0 */1 * * *")
     }

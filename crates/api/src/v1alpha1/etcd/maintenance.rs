@@ -8,13 +8,17 @@ use serde_with::skip_serializing_none;
 use super::rules;
 use crate::duration::GoDuration;
 
+pub(super) const MINUTES_PER_DAY: u64 = 24 * 60;
+const SECONDS_PER_DAY: u64 = MINUTES_PER_DAY * 60;
+
 /// When changes may be made that nobody has asked for.
 #[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceSpec {
     /// Each day, pods may be replaced in this time because Druid itself was updated. Without it, they are replaced
-    /// with the next change of the spec, or on request.
+    /// with the next change of the spec, or on request. The defragmentations of `status.defaultSchedules` begin in this
+    /// time too.
     pub time_window: Option<TimeWindow>,
     /// If the volume of a member is lost for so long, its PersistentVolumeClaim is deleted, and the member gets a new
     /// volume, while the other members have a quorum. A volume counts as lost if it doesn't exist any more, or if no node
@@ -65,6 +69,15 @@ impl TimeWindow {
         Ok(Some(
             next.map_or_else(|_| now.timestamp(), |next| next.timestamp()),
         ))
+    }
+
+    /// A minute of the day in the first half of the window, chosen by `seed`. The second half is left for the work that
+    /// begins then, and for its retries.
+    pub(super) fn early_minute(&self, seed: u64) -> Result<u64, InvalidTime> {
+        let second = |time: Time| time.duration_since(Time::midnight()).as_secs().unsigned_abs();
+        let (begin, end) = (second(time_of_day(&self.begin)?), second(time_of_day(&self.end)?));
+        let minutes = (end + SECONDS_PER_DAY - begin) % SECONDS_PER_DAY / 60;
+        Ok((begin.div_ceil(60) + seed % (minutes / 2).max(1)) % MINUTES_PER_DAY)
     }
 }
 

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use super::{
-    AutomaticDefragmentation, BootstrapWithExistingClusterStatus, IntendedMember, KnownRevision,
-    MAX_TASK_INTENTS, PodAddress, Recovery, Rollback, TaskIntent,
+    AutomaticDefragmentation, BootstrapWithExistingClusterStatus, DefaultSchedules, IntendedMember,
+    KnownRevision, MAX_TASK_INTENTS, PodAddress, Recovery, Rollback, TaskIntent,
 };
 use crate::{
     open_enum::open_enum,
@@ -24,7 +24,7 @@ use crate::{
 
 /// The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`,
 /// `etcd`, `lastOperation`, `lastErrors`, `selector`, `scaleSelector`, `memberRefs`, `intendedMembers`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`,
-/// `takeoverAwaitsUpgradeConsent`, `retained`),
+/// `takeoverAwaitsUpgradeConsent`, `retained`, `defaultSchedules`),
 /// opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one
 /// condition), custodian (all others).
 #[skip_serializing_none]
@@ -129,6 +129,8 @@ pub struct EtcdStatus {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = MAX_TASK_INTENTS))]
     pub task_intents: Vec<TaskIntent>,
+    /// The schedules that apply where the spec names none. Without them, the Etcd has the defaults that all Etcds share.
+    pub default_schedules: Option<DefaultSchedules>,
     /// The last defragmentation by schedule or by size.
     pub defragmentation: Option<AutomaticDefragmentation>,
     /// Whether the backups are proven to restore.

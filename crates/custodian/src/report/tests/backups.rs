@@ -16,6 +16,20 @@ fn backups_are_ready_with_a_full_snapshot() {
 }
 
 #[test]
+fn full_snapshots_are_expected_at_the_etcds_own_minute() {
+    let mut cluster = with_backup(TestCluster::new(1));
+    cluster.etcd_status["defaultSchedules"] = json!({"fullSnapshot": "47 * * * *"});
+    let status = cluster.status();
+    let message = &find_condition(&status.conditions, backup_ready::TYPE)
+        .unwrap()
+        .message;
+    assert!(
+        message.contains("next full due at 2026-05-04T10:47:00Z"),
+        "{message}"
+    );
+}
+
+#[test]
 fn backups_become_overdue() {
     for (later, path, value, expected) in [
         // The hourly full of 11:00 may take 15 minutes.

@@ -91,6 +91,22 @@ fn a_missed_time_is_made_up_for_until_the_deadline() {
 }
 
 #[test]
+fn only_the_etcds_own_schedule_ends_with_the_maintenance_window() {
+    let times = "03:00 03:10 03:15 03:25 03:45";
+    for (is_named, expected) in [(false, "03:10 03:15 03:25"), (true, "03:00 03:10 03:25 03:45")] {
+        let mut cluster = Cluster::new(&[0, 500, 0]);
+        let etcd = &mut cluster.etcd;
+        let window = json!({"timeWindow": {"begin": "030000+0000", "end": "033000+0000"}});
+        etcd.spec.maintenance = serde_json::from_value(window).unwrap();
+        etcd.spec.etcd.defragmentation_schedule.take_if(|_| !is_named);
+        etcd.status.as_mut().unwrap().default_schedules =
+            serde_json::from_value(json!({"defragmentation": "10 3 * * *"})).unwrap();
+        crate::defragmentation::trim(etcd);
+        assert_eq!(cluster.starts(times, "Failed"), expected);
+    }
+}
+
+#[test]
 fn a_failed_task_is_repeated_less_and_less_often() {
     let times = "03:00 03:04 03:05 03:14 03:15 03:34 03:35 06:00";
     assert_eq!(
