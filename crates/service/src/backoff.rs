@@ -1,6 +1,9 @@
-//! How long to wait: exponential backoff with jitter, and until a point in time.
+//! How long to wait: exponential backoff with jitter, before late work, and until a point in time.
 
 use std::time::Duration;
+
+/// The limit of [`catch_up_delay`].
+const MAX_CATCH_UP_DELAY: Duration = Duration::from_mins(5);
 
 /// Doubles the wait with each failure up to a limit, and spreads it by ±20 % so that many don't try at once.
 #[derive(Debug, Clone)]
@@ -46,6 +49,12 @@ pub fn jitter(duration: Duration) -> Duration {
     duration.mul_f64(0.8 + rand::random::<f64>() * 0.4)
 }
 
+/// A random wait before heavy work that is `late` already: up to a tenth of that time, and at most five minutes. The
+/// longer an outage has lasted, the more processes have such work when it ends.
+pub fn catch_up_delay(late: Duration) -> Duration {
+    (late / 10).min(MAX_CATCH_UP_DELAY).mul_f64(rand::random())
+}
+
 /// The wait until a point in time, at least 100 ms.
 pub fn until(at: jiff::Timestamp) -> Duration {
     let wait = at.duration_since(crate::clock::now());
@@ -71,6 +80,21 @@ mod tests {
             assert!(
                 wait >= seconds * 0.79 && wait <= seconds * 1.21,
                 "{failures}: {wait}"
+            );
+        }
+    }
+
+    #[test]
+    fn late_work_is_spread_over_a_time_that_grows_with_the_outage() {
+        for (late, limit) in [(60, 6), (1200, 120), (86_400, 300)] {
+            let (late, limit) = (Duration::from_secs(late), Duration::from_secs(limit));
+            let mut delays: Vec<_> = (0..1000).map(|_| catch_up_delay(late)).collect();
+            delays.sort_unstable();
+            let (shortest, longest) = (delays[0], delays[999]);
+            assert!(shortest < limit / 10, "{late:?}: {shortest:?}");
+            assert!(
+                longest > limit * 9 / 10 && longest <= limit,
+                "{late:?}: {longest:?}"
             );
         }
     }

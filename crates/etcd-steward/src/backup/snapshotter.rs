@@ -56,7 +56,7 @@ use super::{
     fence::Fence,
     final_request, secrets,
     settings::BackupSettings,
-    upload::{UploadResult, store_delta, take_full},
+    upload::{Pace, UploadResult, store_delta, take_full},
 };
 use crate::{
     backup_handle::{BackupError, Finality, SnapshotRequest},
@@ -269,7 +269,11 @@ impl Snapshotter {
         if let Some(marks) = self.jobs.fulls.next(self.gap.is_some()) {
             let (context, fence) = (self.context.clone(), self.fence.clone());
             let read_back = self.jobs.fulls.read_back();
-            let upload = take_full(context, fence, marks, read_back, self.jobs.deltas.current());
+            let pace = Pace {
+                current_delta: self.jobs.deltas.current(),
+                patience: self.jobs.fulls.patience(),
+            };
+            let upload = take_full(context, fence, marks, read_back, pace);
             self.jobs.fulls.start(upload);
         }
     }

@@ -26,7 +26,7 @@ use api::v1alpha1::ChainIdentity;
 use etcd_backup::full::{self, FullError, SpooledSnapshot};
 use etcd_storage::full::FullSummary;
 use jiff::{SignedDuration, Timestamp};
-use service::Backoff;
+use service::{Backoff, backoff::catch_up_delay};
 use snapstore::{
     Body, Digest, ErrorKind, SnapshotKind, SnapshotName, StoredSnapshot, manifest::SnapshotMetadata,
     name::next_time,
@@ -35,6 +35,7 @@ use tokio::{
     sync::{oneshot, watch},
     time::{Instant, sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, instrument, warn};
 
 use super::{
@@ -88,15 +89,24 @@ pub(super) struct Uploaded {
     pub(super) as_of: Timestamp,
 }
 
-/// Takes a full snapshot and stores it. `current_delta` has the number of the delta that is being uploaded, which has
-/// priority.
+/// What the upload of a full snapshot gives way to.
+#[derive(Debug)]
+pub(super) struct Pace {
+    /// The number of the delta that is being uploaded, which has priority.
+    pub(super) current_delta: watch::Receiver<u64>,
+    /// Canceled once a caller or a delta waits for the snapshot. Until then, the pauses between its tries grow with the
+    /// outage, so that a store that comes back doesn't get the full snapshots of all clusters at once.
+    pub(super) patience: CancellationToken,
+}
+
+/// Takes a full snapshot and stores it.
 #[instrument(name = "full snapshot", skip_all)]
 pub(super) async fn take_full(
     context: BackupContext,
     fence: Fence,
     marks: SnapshotMarks,
     read_back: ReadBack,
-    current_delta: watch::Receiver<u64>,
+    pace: Pace,
 ) -> UploadResult {
     let as_of = Timestamp::now();
     let settings = &context.settings;
@@ -131,7 +141,7 @@ pub(super) async fn take_full(
             &metadata,
             path,
             read_back,
-            &current_delta,
+            &pace,
         ))
     };
     let (snapshot, identity) = match store(name.clone()).await {
@@ -179,18 +189,23 @@ async fn store_full(
     metadata: &SnapshotMetadata,
     path: &Path,
     read_back: ReadBack,
-    current_delta: &watch::Receiver<u64>,
+    pace: &Pace,
 ) -> Result<(StoredSnapshot, Option<ChainIdentity>), BackupError> {
     if name.is_final {
         fence.end_at(name.last_revision);
         fence.check().await?;
     }
-    let body = || async { Ok(throttle::body(path, current_delta.clone()).await?) };
     let full = Upload {
         name,
         metadata: metadata.clone(),
         content: Body::from_file(path).await?,
         read_back,
+    };
+    let begin = Instant::now();
+    let body = || async {
+        let delay = catch_up_delay(begin.elapsed());
+        pace.patience.run_until_cancelled(sleep(delay)).await;
+        Ok(throttle::body(path, pace.current_delta.clone()).await?)
     };
     let uploading = Box::pin(upload(context, &fence, full, body));
     context.settings.mounts.identify(uploading).await

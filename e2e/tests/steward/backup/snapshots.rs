@@ -64,11 +64,13 @@ async fn a_truncated_stream_leaves_no_object() -> anyhow::Result<()> {
 /// A full snapshot that was due while the member was down is taken once, soon after its start.
 #[tokio::test]
 async fn a_missed_snapshot_is_taken_after_the_start() -> anyhow::Result<()> {
-    // Due half an hour ago, and in half an hour.
+    // Last due two minutes ago. A snapshot that is missed for longer may be delayed for longer.
     let now = Timestamp::now();
-    let minute = (now.to_zoned(TimeZone::UTC).minute() + 30) % 60;
+    let due = now
+        .checked_sub(SignedDuration::from_mins(2))?
+        .to_zoned(TimeZone::UTC);
     let mut setup = Setup::single();
-    setup.backup["fullSnapshotSchedule"] = json!(format!("{minute} * * * *"));
+    setup.backup["fullSnapshotSchedule"] = json!(format!("{} {} * * *", due.minute(), due.hour()));
     let mut rig = Rig::start(setup).await?;
     let revision = rig.put("/kept/", 5).await?;
     rig.wait_until_stored(revision).await?;

@@ -9,7 +9,7 @@ use tokio::{
     sync::{oneshot, watch},
     time::{Instant, sleep_until},
 };
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::{Instrument as _, Span};
 
 use crate::{
@@ -113,6 +113,8 @@ pub(super) struct FullJobs {
     /// When the next try may begin after a failure. Requests don't wait for it.
     retry_at: Option<Instant>,
     backoff: Backoff,
+    /// Canceled once more than the schedule waits for the running job.
+    patience: CancellationToken,
 }
 
 impl FullJobs {
@@ -126,6 +128,7 @@ impl FullJobs {
             requests: Vec::new(),
             retry_at: None,
             backoff: Backoff::new(FIRST_FULL_RETRY, MAX_FULL_RETRY),
+            patience: CancellationToken::new(),
         }
     }
 
@@ -150,7 +153,14 @@ impl FullJobs {
     /// waiters. `has_gap` says that no delta can be stored before a full snapshot.
     pub(super) fn next(&mut self, has_gap: bool) -> Option<SnapshotMarks> {
         let is_due = (self.due.is_some() || has_gap) && self.retry_at.is_none();
-        if self.job.is_some() || (!is_due && self.requests.is_empty()) {
+        let starts = self.job.is_none() && (is_due || !self.requests.is_empty());
+        if starts {
+            self.patience = CancellationToken::new();
+        }
+        if has_gap || self.due == Some(Cause::NoChain) || !self.requests.is_empty() {
+            self.patience.cancel();
+        }
+        if !starts {
             return None;
         }
         self.job_cause = self.due.take();
@@ -187,6 +197,11 @@ impl FullJobs {
         } else {
             ReadBack::Always
         }
+    }
+
+    /// Whether the snapshot that [`Self::next`] has just announced may take its time: it may until this is canceled.
+    pub(super) fn patience(&self) -> CancellationToken {
+        self.patience.clone()
     }
 
     pub(super) fn start(&mut self, upload: impl Future<Output = UploadResult> + Send + 'static) {
@@ -337,6 +352,33 @@ mod tests {
         for expected in [(Finality::Preferred, 2), (Finality::RequiredAndRecorded, 2)] {
             let marks = jobs.next(false).unwrap();
             assert_eq!((marks.finality, jobs.waiters.len()), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_scheduled_snapshot_takes_its_time_until_something_waits_for_it() {
+        for (has_gap, is_requested) in [(true, false), (false, true)] {
+            let mut jobs = FullJobs::new(true);
+            assert!(
+                jobs.next(false).is_some() && jobs.patience().is_cancelled(),
+                "there is no chain"
+            );
+
+            jobs.set_scheduled();
+            assert!(jobs.next(false).is_some());
+            let patience = jobs.patience();
+            jobs.start(pending());
+            jobs.set_scheduled();
+            assert!(jobs.next(false).is_none() && !patience.is_cancelled());
+            if is_requested {
+                jobs.request(SnapshotRequest {
+                    kind: SnapshotKind::Full,
+                    marks: SnapshotMarks::default(),
+                    span: Span::none(),
+                    done: oneshot::channel().0,
+                });
+            }
+            assert!(jobs.next(has_gap).is_none() && patience.is_cancelled());
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::{future::pending, time::Duration};
 
 use jiff::Timestamp;
-use service::backoff::until;
+use service::backoff::{catch_up_delay, until};
 use snapstore::StoredSnapshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -11,9 +11,9 @@ use crate::backup::settings::BackupSettings;
 
 /// How often the cluster's revision is read if there are no periodic deltas.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
-/// A missed full snapshot is taken at a random point within this time, so that clusters that were stopped together
-/// don't all upload at once.
-const MAX_MISSED_DELAY: Duration = Duration::from_secs(30);
+/// A missed full snapshot counts as at least this late, so that even after a short outage the clusters that have missed
+/// the same time don't all upload at once.
+const MIN_LATENESS: Duration = Duration::from_mins(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Due {
@@ -40,7 +40,7 @@ impl Schedule {
         let interval = settings.delta_period.unwrap_or(CHECK_INTERVAL);
         Self {
             fulls: settings.schedule.clone(),
-            next_full: first_full(&settings.schedule, newest),
+            next_full: first_full(&settings.schedule, newest, Timestamp::now()),
             interval,
             next_check: Instant::now() + interval,
             early_delta: None,
@@ -85,17 +85,18 @@ async fn sleep_until_time(time: Option<Timestamp>) {
     }
 }
 
-/// The next time of the schedule, or soon if a full snapshot was missed.
-fn first_full(schedule: &api::schedule::Schedule, newest: Option<&StoredSnapshot>) -> Option<Timestamp> {
-    let now = Timestamp::now();
-    let was_missed = schedule
-        .last_until(now)
-        .is_some_and(|due| newest.is_some_and(|full| due > full.name.created_on));
-    let soon = now.checked_add(MAX_MISSED_DELAY.mul_f64(rand::random())).ok();
-    soon.filter(|_| was_missed)
-        .into_iter()
-        .chain(schedule.next_after(now))
-        .min()
+/// The next time of the schedule, or a random time soon if a full snapshot was missed.
+fn first_full(
+    schedule: &api::schedule::Schedule,
+    newest: Option<&StoredSnapshot>,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let due = newest.and_then(|full| schedule.next_after(full.name.created_on));
+    let soon = due.filter(|due| *due <= now).and_then(|missed| {
+        let late = now.duration_since(missed).unsigned_abs();
+        now.checked_add(catch_up_delay(late.max(MIN_LATENESS))).ok()
+    });
+    soon.into_iter().chain(schedule.next_after(now)).min()
 }
 
 #[cfg(test)]
@@ -104,6 +105,7 @@ mod tests {
     use jiff::SignedDuration;
 
     use super::*;
+    use crate::backup::testing::{second, stored};
 
     #[tokio::test]
     async fn a_clock_that_was_ahead_delays_no_full_snapshot() {
@@ -118,5 +120,31 @@ mod tests {
         assert_eq!(schedule.next_due().await, Due::Check);
         let delay = schedule.next_full().unwrap().duration_since(Timestamp::now());
         assert!(delay <= SignedDuration::from_hours(1), "{delay}");
+    }
+
+    #[test]
+    fn missed_full_snapshots_are_spread_wider_after_a_longer_outage() {
+        let hourly = CronSchedule::new("0 * * * *").parse().unwrap();
+        // A full hour.
+        let taken = 1_700_002_800;
+        let newest = stored(&format!("Full-00000000-00000007-{taken}"));
+        for (minutes_since, seconds) in [(59, 60..=60_i64), (61, 0..=30), (80, 0..=120), (630, 0..=300)] {
+            let now = second(taken + minutes_since * 60);
+            let delay = |_| {
+                first_full(&hourly, Some(&newest), now)
+                    .unwrap()
+                    .duration_since(now)
+                    .as_secs()
+            };
+            let delays: Vec<_> = (0..200).map(delay).collect();
+            assert!(
+                delays.iter().all(|delay| seconds.contains(delay)),
+                "{minutes_since}: {delays:?}"
+            );
+            assert!(
+                delays.iter().any(|delay| *delay > seconds.end() / 2),
+                "{minutes_since}: {delays:?}"
+            );
+        }
     }
 }
