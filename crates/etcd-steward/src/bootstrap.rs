@@ -51,7 +51,7 @@ use bootstrap_decision::{
     facts::VolumeContents,
 };
 use etcd_storage::validate::DataDir;
-use service::error_chain;
+use service::{backoff::jitter, error_chain};
 use snapstore::lineage::Lineage;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -153,7 +153,7 @@ impl Bootstrap {
             attempts.pause = attempts.pause.min(max_pause).min(peer_limit);
             warn!(reason, message = message.as_str(), pause = ?attempts.pause, "etcd can't be started yet");
             attempts.wait.blocked(&self.context, reason, &message).await;
-            let has_changed = recovery.sleep(attempts.pause).await;
+            let has_changed = recovery.sleep(jitter(attempts.pause)).await;
             attempts.pause = if has_changed {
                 FIRST_PAUSE
             } else {

@@ -25,7 +25,7 @@ use api::{
     v1alpha1::{Condition, EtcdMemberStatus, MemberRole, find_condition},
 };
 use futures::future::join_all;
-use service::error_chain;
+use service::{backoff::jitter, error_chain};
 use snapstore::ErrorKind;
 use steward_proto::v1::{GetLatestSnapshotsRequest, snapshots_service_client::SnapshotsServiceClient};
 use tokio::time::{sleep, timeout};
@@ -59,7 +59,7 @@ impl Maintenance {
                 _ = status.wait_for(|status| !is_failing_owner(status)) => continue,
             };
             if successors.is_empty() || !self.hand_over(&successors).await {
-                sleep(RETRY_INTERVAL).await;
+                sleep(jitter(RETRY_INTERVAL)).await;
             }
         }
     }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, bail};
 use api::v1alpha1::EtcdMemberStatus;
-use service::error_chain;
+use service::{backoff::jitter, error_chain};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -79,7 +79,7 @@ async fn previous_status(
                     "failed to read this member's EtcdMember, trying again"
                 ),
             }
-            sleep(RETRY_INTERVAL).await;
+            sleep(jitter(RETRY_INTERVAL)).await;
         }
     };
     tokio::select! {

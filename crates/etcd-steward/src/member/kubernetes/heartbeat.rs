@@ -39,7 +39,8 @@ impl Kubernetes {
     /// Renews the Lease every `period` while `alive` is true, and as soon as it becomes true.
     pub async fn send_heartbeats(&self, period: Duration, alive: watch::Receiver<bool>, status: Status) {
         let mut ticks = interval(period);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // A slow API server answers all stewards at the same moment. If the ticks went on from there, they would stay in step.
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let (mut alive_changes, mut status_changes) = (alive.clone(), status.subscribe());
         let mut stored_index = StoredIndexTracker::default();
         loop {

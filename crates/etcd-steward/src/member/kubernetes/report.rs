@@ -35,7 +35,7 @@ use kube::{
     runtime::{WatchStreamExt as _, watcher},
 };
 use serde_json::json;
-use service::error_chain;
+use service::{Backoff, error_chain};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -45,8 +45,9 @@ use crate::member::status::Status;
 
 /// Changes within this time are written together.
 const BATCH_INTERVAL: Duration = Duration::from_millis(150);
-/// Pause after a failed write.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// The pauses after failed writes. The longest is the default period of heartbeats, so an API server that comes back
+/// gets about as many of these writes as of those.
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_secs(10));
 /// In seconds: while only `coveredUntil` changes, it is written this often.
 const COVERED_UNTIL_STEP: i64 = 600;
 
@@ -182,6 +183,7 @@ impl Kubernetes {
         let mut changes = status.subscribe();
         let mut reported: Option<EtcdMemberStatus> = None;
         let mut recreations = self.recreations();
+        let mut retries = RETRIES;
         loop {
             let current = changes.borrow_and_update().clone();
             if reported
@@ -189,11 +191,11 @@ impl Kubernetes {
                 .is_none_or(|reported| is_worth_reporting(reported, &current))
             {
                 match self.report_now(&status).await {
-                    Ok(current) => reported = Some(current),
+                    Ok(current) => (reported, retries) = (Some(current), RETRIES),
                     Err(error) => {
                         let error = error_chain(&error);
                         warn!(error, "failed to write the member's status, trying again");
-                        sleep(RETRY_INTERVAL).await;
+                        shutdown.run_until_cancelled(sleep(retries.next_wait())).await;
                         changes.mark_changed();
                     }
                 }

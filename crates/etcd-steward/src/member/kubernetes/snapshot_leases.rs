@@ -15,7 +15,7 @@ use kube::{
     api::{Patch, PatchParams},
 };
 use serde_json::{Value, json};
-use service::error_chain;
+use service::{backoff::jitter, error_chain};
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -63,7 +63,7 @@ impl Kubernetes {
                 if let Err(error) = self.renew_for(&stored).await {
                     let error = error_chain(&error);
                     warn!(error, "failed to renew the Leases of the snapshots, trying again");
-                    sleep(RETRY_INTERVAL).await;
+                    sleep(jitter(RETRY_INTERVAL)).await;
                     continue;
                 }
                 renewed = Some(stored);
