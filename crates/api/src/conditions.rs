@@ -329,6 +329,8 @@ pub mod member {
     pub const VERIFIED: &str = "Verified";
     pub const KEYS_ACCOUNTED_FOR: &str = "KeysAccountedFor";
     pub const KEYS_COLLAPSED: &str = "KeysCollapsed";
+    /// Of `BackupReady`, False: the newest stored snapshot has disappeared. The Etcd's `BackupReady` repeats it.
+    pub const SNAPSHOT_MISSING: &str = "SnapshotMissing";
 
     /// Of `Ready`, False: etcd answers, and knows no leader.
     pub const NO_LEADER: &str = "NoLeader";

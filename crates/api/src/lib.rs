@@ -15,6 +15,7 @@ pub mod defragmentation;
 pub mod duration;
 pub mod etcd_options;
 pub mod etcd_version;
+pub mod fleet;
 pub mod gardener;
 pub mod image;
 pub mod labels;

@@ -356,6 +356,12 @@ pub struct MemberSnapshots {
     pub oldest_full_time: Option<Time>,
 }
 
+impl MemberSnapshots {
+    /// While there are no writes, members report every ten minutes that the backups are up to date. Two more minutes allow
+    /// for delays.
+    pub const REPORT_INTERVAL: std::time::Duration = std::time::Duration::from_mins(12);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

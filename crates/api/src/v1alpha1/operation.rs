@@ -67,6 +67,11 @@ pub struct LastOperation {
     pub last_update_time: Option<Time>,
 }
 
+impl LastOperation {
+    /// The beginning of the description while an Etcd doesn't get an update that has failed elsewhere. The cause follows.
+    pub const UPDATE_HALTED: &str = "the update of Druid is halted";
+}
+
 /// An error of the last run.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -1,7 +1,8 @@
 //! Decides whether snapshots are stored in time. Pure.
 //!
 //! A full snapshot is overdue when its scheduled time and the timeout of a snapshot have passed. Deltas are overdue
-//! when the members haven't reported for three delta periods plus [`REPORT_INTERVAL`] that the backups are up to date.
+//! when the members haven't reported for three delta periods plus [`MemberSnapshots::REPORT_INTERVAL`] that the backups
+//! are up to date.
 //!
 //! # Example
 //!
@@ -14,16 +15,12 @@ use api::{
     conditions::{backup_ready, member::LOCKED_OUT, shared},
     duration::InvalidDuration,
     schedule::{InvalidSchedule, Schedule},
-    v1alpha1::{Condition, ConditionStatus, Etcd, UnknownStoreProvider},
+    v1alpha1::{Condition, ConditionStatus, Etcd, MemberSnapshots, UnknownStoreProvider},
 };
 use jiff::Timestamp;
 
 use super::reported::ReportedBackups;
 use crate::member::saturating_add;
-
-/// While there are no writes, members report every ten minutes that the backups are up to date. Two more minutes allow
-/// for delays.
-const REPORT_INTERVAL: Duration = Duration::from_mins(12);
 
 const FOREIGN_LEADER_ADVICE: &str =
     "Only the leader takes backups, and it is no member of this Etcd: change that with `etcdctl move-leader`";
@@ -67,7 +64,9 @@ impl BackupSchedule {
     /// When changes are overdue that were made after `covered_until`.
     fn delta_overdue_at(&self, covered_until: Timestamp) -> Timestamp {
         self.delta_period.map_or(Timestamp::MAX, |period| {
-            let tolerance = period.saturating_mul(3).saturating_add(REPORT_INTERVAL);
+            let tolerance = period
+                .saturating_mul(3)
+                .saturating_add(MemberSnapshots::REPORT_INTERVAL);
             saturating_add(covered_until, tolerance)
         })
     }
