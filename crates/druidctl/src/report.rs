@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 use api::{
     Namespaced,
     conditions::{
-        all_members_ready, all_members_updated, backup_ready, data_volumes_ready, member_fault, ready,
-        tls_ready,
+        all_members_ready, all_members_updated, data_volumes_ready, member_fault, ready, tls_ready,
     },
+    fleet::{self, BackupState, UpdateState},
     labels, quantity,
     v1alpha1::{
-        BackupProof, Condition, ConditionStatus, Etcd, EtcdMember, EtcdOpsTask, EtcdUser, LastError,
-        LastOperationState, MemberRole, MemberSnapshots, MemberStatus, find_condition,
+        BackupProof, ConditionStatus, Etcd, EtcdMember, EtcdOpsTask, EtcdUser, LastError, LastOperationState,
+        MemberRole, MemberSnapshots, MemberStatus, find_condition,
     },
 };
 use jiff::Timestamp;
@@ -28,7 +28,7 @@ use serde::Serialize;
 pub(crate) use self::{planned::PlannedChange, problems::Problem};
 use crate::{
     invocation::Invocation,
-    target::{path_of, summaries, voters},
+    target::{path_of, summaries},
     tasks,
 };
 
@@ -56,6 +56,8 @@ pub(crate) struct Report {
     pub(crate) last_backup_time: Option<Timestamp>,
     /// Whether the backups work, and had every write when the leader last reported.
     pub(crate) backups_current: bool,
+    pub(crate) backup_state: BackupState,
+    pub(crate) update_state: UpdateState,
     /// What somebody has asked for, and is under way. It doesn't count for `healthy`.
     pub(crate) planned_change: Option<PlannedChange>,
     pub(crate) problems: Vec<Problem>,
@@ -161,6 +163,7 @@ impl Report {
         let leader = rows.iter().find(|member| {
             member.role.as_deref() == Some(MemberRole::Leader.as_str()) && member.serves != Some(false)
         });
+        let snapshots = snapshots_of_leader(etcd, &members);
         let tls = etcd.condition(tls_ready::TYPE);
         let operation = status.last_operation.filter(|last| {
             matches!(
@@ -186,9 +189,9 @@ impl Report {
             db_size_bytes: largest(&members, |status| status.db_size.as_ref()),
             db_size_in_use_bytes: largest(&members, |status| status.db_size_in_use.as_ref()),
             last_backup_time: status.last_backup_time.map(|time| time.0),
-            backups_current: !asleep
-                && quorate == ConditionStatus::True
-                && are_backups_current(etcd, &members),
+            backups_current: !asleep && fleet::are_backups_current(etcd, snapshots),
+            backup_state: BackupState::of(etcd, snapshots, now),
+            update_state: UpdateState::of(etcd),
             planned_change: PlannedChange::of(etcd, &members, claims, &open, now),
             problems,
             warnings: problems::warnings(etcd, &members),
@@ -391,12 +394,14 @@ fn oldest_backup(members: &[&EtcdMember]) -> Option<Timestamp> {
     Some(newest_snapshots(members)?.oldest_full_time.as_ref()?.0)
 }
 
-/// An idle cluster seldom updates the time of its last backup, although nothing is missing.
-fn are_backups_current(etcd: &Etcd, members: &[&EtcdMember]) -> bool {
-    let leader = voters(etcd).find(|voter| voter.role == Some(MemberRole::Leader));
-    let record = leader.and_then(|leader| members.iter().find(|record| record.name_any() == leader.name));
-    let uncovered = record.and_then(|record| record.status.as_ref()?.snapshots.uncovered_revisions);
-    uncovered == Some(0) && etcd.condition(backup_ready::TYPE).is_some_and(Condition::is_true)
+/// What the leader reports about the backups, if it serves.
+fn snapshots_of_leader<'a>(etcd: &Etcd, members: &[&'a EtcdMember]) -> Option<&'a MemberSnapshots> {
+    let leader = fleet::serving_leader(etcd)?;
+    let record = members
+        .iter()
+        .copied()
+        .find(|record| record.name_any() == leader)?;
+    Some(&record.status.as_ref()?.snapshots)
 }
 
 fn largest(

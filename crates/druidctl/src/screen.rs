@@ -1,5 +1,6 @@
 //! The screens of `status`: one Etcd in detail, and a fleet with a line for each. Pure.
 
+mod questions;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use api::{
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+pub(crate) use self::questions::SortBy;
 use crate::{
     output::{
         age, or_dash,
@@ -41,10 +43,18 @@ pub(crate) fn fleet(
     reports: &[Report],
     with_namespace: bool,
     is_wide: bool,
+    sort_by: Option<SortBy>,
     now: Timestamp,
 ) -> Page {
     let mut reports: Vec<_> = reports.iter().collect();
     reports.sort_by_key(|report| (report.health(), std::cmp::Reverse(report.findings().len())));
+    // Scripts expect the titles in the first line, so a pipe gets the counts only on request.
+    if !reports.is_empty() && (sort_by.is_some() || (page.is_screen() && reports.len() > 1)) {
+        add_counts(&mut page, &reports);
+    }
+    if let Some(column) = sort_by {
+        column.sort(&mut reports);
+    }
     let mut head = vec![
         "NAMESPACE",
         "NAME",
@@ -59,7 +69,7 @@ pub(crate) fn fleet(
     if is_wide {
         head.extend(["QUOTA", "PROVEN", "CERTIFICATES"]);
     }
-    head.push("ATTENTION");
+    head.extend(["WOULD LOSE", "UPDATE", "ATTENTION"]);
     let is_brief = page.is_screen() && !is_wide;
     let is_shown = |title: &str| match title {
         "NAMESPACE" => with_namespace,
@@ -96,22 +106,27 @@ pub(crate) fn fleet(
             tone.of(&report.members_ready),
         ];
         row.extend(values.into_iter().map(|value| Tone::Plain.of(or_dash(value))));
+        row.extend(questions::cells(report, now));
         row.push(if report.healthy { Tone::Plain } else { tone }.of(attention(report, is_brief)));
         let cells = head.iter().zip(row);
         cells
             .filter_map(|(title, cell)| is_shown(title).then_some(cell))
             .collect::<Vec<_>>()
     };
-    if page.is_screen() && reports.len() > 1 {
-        let groups = reports.chunk_by(|one, other| one.health() == other.health());
-        let counts = groups.map(|group| {
-            tone(group[0].health()).of(format!("● {} {}   ", group.len(), group[0].health().as_str()))
-        });
-        page.line(&counts.collect::<Vec<_>>()).line(&[]);
-    }
     let titles: Vec<_> = head.iter().copied().filter(|title| is_shown(title)).collect();
     page.table(&titles, reports.iter().map(row));
     page
+}
+
+/// `reports` are sorted by their health.
+fn add_counts(page: &mut Page, reports: &[&Report]) {
+    let groups = reports.chunk_by(|one, other| one.health() == other.health());
+    let counts = groups.map(|group| {
+        tone(group[0].health()).of(format!("● {} {}   ", group.len(), group[0].health().as_str()))
+    });
+    page.line(&counts.collect::<Vec<_>>());
+    questions::add_counts(page, reports);
+    page.line(&[]);
 }
 
 pub(crate) fn attention(report: &Report, is_brief: bool) -> String {

@@ -20,7 +20,7 @@ use crate::{
     },
     report::Report,
     scope::Scope,
-    screen,
+    screen::{self, SortBy},
     target::{Target, summaries},
 };
 
@@ -33,6 +33,9 @@ pub(crate) struct Args {
     /// Keep the screen up to date.
     #[arg(short, long)]
     watch: bool,
+    /// Sort the table by what would be lost, or by the state of the update, and count the Etcds in each state.
+    #[arg(long, value_enum, value_name = "COLUMN")]
+    sort_by: Option<SortBy>,
     /// Output format.
     #[arg(short, long, value_enum, default_value_t)]
     output: Format,
@@ -93,7 +96,7 @@ impl Args {
             (_, names) => {
                 let with_namespace =
                     self.selection.all_namespaces || names.iter().any(|name| name.contains('/'));
-                screen::fleet(blank, reports, with_namespace, is_wide, now)
+                screen::fleet(blank, reports, with_namespace, is_wide, self.sort_by, now)
             }
         }
     }

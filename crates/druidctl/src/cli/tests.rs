@@ -92,6 +92,8 @@ fn accepts_the_commands_of_etcd_druid_and_the_habits_of_kubectl() {
         "rewind a --time 1700000000 --timeout 1h",
         "restore a --revision 1",
         "status -Aw -l a=b -owide --context c",
+        "status -A --sort-by loss",
+        "status -Aw --sort-by=update",
         "logs a -f --tail -1 --since 1h30m",
         "etcdctl a get / --prefix -w json",
         "etcdctl a -n ns --member a-1 -- --user=root get /",

@@ -8,7 +8,7 @@ use crate::{
 };
 
 fn table(reports: &[Report], with_namespace: bool, now: Timestamp) -> String {
-    screen::fleet(Page::default(), reports, with_namespace, false, now).text()
+    screen::fleet(Page::default(), reports, with_namespace, false, None, now).text()
 }
 
 fn etcd(replicas: i32, status: &Value) -> Etcd {
@@ -84,8 +84,8 @@ fn shows_a_healthy_etcd_in_columns() {
     assert!(report.healthy);
     assert_eq!(
         table(std::slice::from_ref(&report), false, now()),
-        "NAME  QUORATE  MEMBERS  LEADER  VERSION  DB    IN USE  BACKUP  ATTENTION\n\
-         main  True     3/3      main-1  3.6.6    20Mi  2Mi     5m\n"
+        "NAME  QUORATE  MEMBERS  LEADER  VERSION  DB    IN USE  BACKUP  WOULD LOSE  UPDATE   ATTENTION\n\
+         main  True     3/3      main-1  3.6.6    20Mi  2Mi     5m      everything  Unknown\n"
     );
     let all = table(&[report], true, now());
     assert!(
@@ -227,7 +227,7 @@ fn the_json_output_keeps_its_fields() {
             "quotaBytes": 8_u64 << 30, "quotaExpectedTime": null,
             "hasStore": false, "oldestBackupTime": null, "backupProof": null, "tls": null,
             "certificateExpiryTime": null, "operation": null, "tasks": null,
-            "backupsCurrent": false, "plannedChange": null,
+            "backupsCurrent": false, "plannedChange": null, "backupState": "NoStore", "updateState": "Unknown",
             "members": [{
                 "name": "main-0", "role": "Follower", "state": "Started", "version": null, "dbSize": "20Mi",
                 "dbSizeInUse": "1Mi", "behind": null, "alarms": [], "serves": null, "reason": null,

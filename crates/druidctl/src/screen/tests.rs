@@ -1,3 +1,5 @@
+mod questions;
+
 use api::labels::annotation;
 use serde_json::{Value, json};
 
@@ -174,15 +176,20 @@ fn the_fleet_begins_with_the_worst() {
     let reports = examples().map(|(_, cluster)| report_of(&cluster));
     let expected = "\
 ● 1 Unavailable   ● 2 Degraded   ● 1 Updating   ● 1 Healthy
+Backups  5 Unknown
+Update   4 Unknown   1 Updating
 
-NAMESPACE  NAME  QUORATE  MEMBERS  VERSION  DB   BACKUP  ATTENTION
-shop       main  False    0/3      3.6.6    2Gi  12s     QuorumLost +2
-shop       main  True     2/3      3.6.6    2Gi  12s     ImageNotPulled
-shop       main  True     3/3      3.6.6    2Gi  12s     NOSPACE
-shop       main  True     2/3      3.6.6    2Gi  12s     (Updating)
-shop       main  True     3/3      3.6.6    2Gi  12s
+NAMESPACE  NAME  QUORATE  MEMBERS  VERSION  DB   BACKUP  WOULD LOSE  UPDATE    ATTENTION
+shop       main  False    0/3      3.6.6    2Gi  12s     unknown     Unknown   QuorumLost +2
+shop       main  True     2/3      3.6.6    2Gi  12s     unknown     Unknown   ImageNotPulled
+shop       main  True     3/3      3.6.6    2Gi  12s     unknown     Unknown   NOSPACE
+shop       main  True     2/3      3.6.6    2Gi  12s     unknown     Updating  (Updating)
+shop       main  True     3/3      3.6.6    2Gi  12s     unknown     Unknown
 ";
-    assert_eq!(fleet(terminal(), &reports, true, false, now()).text(), expected);
+    assert_eq!(
+        fleet(terminal(), &reports, true, false, None, now()).text(),
+        expected
+    );
 }
 
 /// The cluster with another value at a path like `/etcd/spec/replicas`.
