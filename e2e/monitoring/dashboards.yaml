@@ -5,6 +5,7 @@
 #
 #   age since 1970   "never" or "no backup". These tests begin in 1970, so that age equals eval_time
 #   -1, -2, -3       as an age: "hibernated", "no store", "failed"
+#   0, 1e10, 2e10    in Would lose now: "nothing", "unknown", "everything"
 #   0 to 4           as State: "hibernated", "available", "starting or stopping", "unknown", "unavailable"
 #   0 to 4           in Conditions: "ok", "info", "unknown", "warning", "critical"
 rule_files: [queries.yaml]
@@ -56,6 +57,53 @@ tests:
   - expr: *ages
     eval_time: 3m
     exp_samples: [{labels: '{title="Age of backups"}', value: 119}, {labels: '{title="Age of proof"}', value: -3}]
+
+- name: only complete backups would lose nothing
+  interval: 1m
+  input_series:
+  - {series: 'etcddruid_etcd_backup_state{namespace="ns", etcd="a", state="NoStore"}', values: _ 1}
+  - {series: 'etcddruid_etcd_backup_state{namespace="ns", etcd="new", state="NoBackup"}', values: _ 1}
+  - {series: 'etcddruid_etcd_backup_state{namespace="ns", etcd="damaged", state="Unknown"}', values: 1}
+  - {series: 'etcddruid_etcd_backup_state{namespace="ns", etcd="busy", state="Trailing"}', values: 1}
+  - {series: 'etcddruid_etcd_backup_state{namespace="ns", etcd="ahead", state="Trailing"}', values: 1}
+  - {series: 'etcddruid_etcd_backup_state{namespace="ns", etcd="idle", state="Complete"}', values: 1}
+  - {series: 'etcddruid_etcd_backup_covered_timestamp_seconds{namespace="ns", etcd="damaged"}', values: 100}
+  - {series: 'etcddruid_etcd_backup_covered_timestamp_seconds{namespace="ns", etcd="busy"}', values: 100}
+  # The member's clock is ahead, which mustn't read as "nothing".
+  - {series: 'etcddruid_etcd_backup_covered_timestamp_seconds{namespace="ns", etcd="ahead"}', values: 130}
+  - {series: 'etcddruid_etcd_backup_covered_timestamp_seconds{namespace="ns", etcd="idle"}', values: 10}
+  promql_expr_test:
+  - expr: &without sum(panel{title="Without backups"})
+    eval_time: 0m
+    exp_samples: [{labels: '{}', value: 0}]
+  - expr: *without
+    eval_time: 2m
+    exp_samples: [{labels: '{}', value: 2}]
+  - expr: sum by (etcd) (panel{title="Would lose now"})
+    eval_time: 2m
+    exp_samples:
+    - {labels: '{etcd="a"}', value: 20000000000}
+    - {labels: '{etcd="new"}', value: 20000000000}
+    - {labels: '{etcd="damaged"}', value: 10000000000}
+    - {labels: '{etcd="busy"}', value: 20}
+    - {labels: '{etcd="ahead"}', value: 1}
+    - {labels: '{etcd="idle"}', value: 0}
+
+- name: an update that has failed on one Etcd is halted for the others
+  interval: 1m
+  input_series:
+  - {series: 'etcddruid_etcd_update_state{namespace="ns", etcd="a", state="Failed"}', values: 1}
+  - {series: 'etcddruid_etcd_update_state{namespace="ns", etcd="b", state="Halted"}', values: 1}
+  - {series: 'etcddruid_etcd_update_state{namespace="ns", etcd="c", state="Halted"}', values: 1}
+  - {series: 'druid_update_halted{pod="active"}', values: 1}
+  - {series: 'druid_update_halted{pod="standby"}', values: 0}
+  promql_expr_test:
+  - expr: sum by (title, state) (panel{title=~"Progress of the update|Update of Druid"})
+    eval_time: 0m
+    exp_samples:
+    - {labels: '{title="Progress of the update", state="Failed"}', value: 1}
+    - {labels: '{title="Progress of the update", state="Halted"}', value: 2}
+    - {labels: '{title="Update of Druid"}', value: 1}
 
 - name: an Etcd is unavailable after a loss of quorum, but not while it starts or hibernates
   interval: 1m

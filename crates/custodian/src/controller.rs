@@ -83,8 +83,14 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     let (claims, claim_stream) =
         watch::<PersistentVolumeClaim, Cache<_>>(context.watched(), managed(), readiness);
 
+    let collector = StatusCollector {
+        etcds: etcds.clone(),
+        members: members.clone(),
+        leases: leases.clone(),
+        scope: context.scope.clone(),
+    };
     context.metrics.registry.register(|registry| {
-        registry.register_collector(Box::new(StatusCollector(etcds.clone(), context.scope.clone())));
+        registry.register_collector(Box::new(collector));
     });
     let lease_stream = observed_by(Arc::clone(&heartbeats), lease_stream, leases.clone());
     let controller = Controller::for_stream(etcd_stream, etcds)

@@ -4,15 +4,19 @@
 use api::{
     Namespaced,
     conditions::ready,
-    v1alpha1::{BackupProof, ConditionStatus, Etcd, EtcdStatus, find_condition},
+    fleet::{self, BackupState, UpdateState},
+    member_record,
+    v1alpha1::{BackupProof, ConditionStatus, Etcd, EtcdMember, EtcdStatus, find_condition},
 };
+use k8s_openapi::api::coordination::v1::Lease;
 use kube::{ResourceExt as _, runtime::reflector::Store};
-use operator::{reconcile::Guarded, scope::Scope};
+use operator::{cache::Cache, reconcile::Guarded, scope::Scope};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric as _},
     metrics::{MetricType, gauge::ConstGauge},
 };
+use service::clock;
 
 struct EtcdGauge {
     name: &'static str,
@@ -75,11 +79,32 @@ struct Labels {
 
 /// Collects [`GAUGES`] from the cached Etcds that this installation manages.
 #[derive(Debug)]
-pub struct StatusCollector(pub Store<Guarded<Etcd>>, pub Scope);
+pub struct StatusCollector {
+    pub etcds: Store<Guarded<Etcd>>,
+    pub members: Cache<EtcdMember>,
+    pub leases: Cache<Lease>,
+    pub scope: Scope,
+}
+
+impl StatusCollector {
+    /// Reads only the leader's record, because the caches decode each object that is read.
+    fn backup_state(&self, etcd: &Etcd) -> BackupState {
+        let namespace = etcd.namespace_any();
+        let record = fleet::serving_leader(etcd).and_then(|name| {
+            let lease = self.leases.get(&namespace, name);
+            let decoded = lease.as_ref().and_then(|lease| lease.0.as_ref().ok());
+            member_record::choose(self.members.get(&namespace, name), decoded)
+        });
+        let status = record
+            .as_ref()
+            .and_then(|record| record.0.as_ref().ok()?.status.as_ref());
+        BackupState::of(etcd, status.map(|status| &status.snapshots), clock::now())
+    }
+}
 
 impl Collector for StatusCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let etcds = self.0.state_filter(|etcd| self.1.contains(etcd));
+        let etcds = self.etcds.state_filter(|etcd| self.scope.contains(etcd));
         for EtcdGauge { name, help, value } in GAUGES {
             let mut gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for etcd in etcds.iter().filter_map(|guard| guard.0.as_ref().ok()) {
@@ -93,6 +118,20 @@ impl Collector for StatusCollector {
         }
         let decoded = etcds.iter().filter_map(|guard| guard.0.as_ref().ok());
         encode_conditions(decoded.clone(), &mut encoder)?;
+        encode_states(
+            "etcddruid_etcd_backup_state",
+            "1 for each Etcd, with what its backups have of its data",
+            decoded
+                .clone()
+                .map(|etcd| (etcd, self.backup_state(etcd).as_str())),
+            &mut encoder,
+        )?;
+        encode_states(
+            "etcddruid_etcd_update_state",
+            "1 for each Etcd, with how far the newest change has come on it",
+            decoded.clone().map(|etcd| (etcd, UpdateState::of(etcd).as_str())),
+            &mut encoder,
+        )?;
         encode_members(decoded, &mut encoder)
     }
 }
@@ -144,6 +183,26 @@ fn encode_conditions<'a>(
     Ok(())
 }
 
+/// One of the states of [`fleet`] as a metric, so that the dashboard and `druidctl status` give the same answer.
+fn encode_states<'a>(
+    metric: &'static str,
+    help: &'static str,
+    states: impl Iterator<Item = (&'a Etcd, &'static str)>,
+    encoder: &mut DescriptorEncoder<'_>,
+) -> std::fmt::Result {
+    let mut gauge = encoder.encode_descriptor(metric, help, None, MetricType::Gauge)?;
+    for (etcd, state) in states {
+        let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
+        let labels = [
+            ("namespace", namespace.as_str()),
+            ("etcd", name.as_str()),
+            ("state", state),
+        ];
+        ConstGauge::new(1_i64).encode(gauge.encode_family(&labels)?)?;
+    }
+    Ok(())
+}
+
 /// `status.members` of Etcds as a metric. A member's reason tells why it doesn't start, which no condition of its Etcd does.
 fn encode_members<'a>(
     etcds: impl Iterator<Item = &'a Etcd>,
@@ -170,11 +229,64 @@ fn encode_members<'a>(
 
 #[cfg(test)]
 mod tests {
+    use api::labels::annotation;
     use kube::runtime::{reflector, watcher};
     use serde_json::json;
     use service::metrics::Registry;
 
     use super::*;
+
+    fn registry_of(
+        etcds: Store<Guarded<Etcd>>,
+        members: Cache<EtcdMember>,
+        leases: Cache<Lease>,
+    ) -> Registry {
+        let collector = StatusCollector {
+            etcds,
+            members,
+            leases,
+            scope: Scope::default(),
+        };
+        let metrics = Registry::default();
+        metrics.register(|registry| {
+            registry.register_collector(Box::new(collector));
+        });
+        metrics
+    }
+
+    /// `a` reports in its EtcdMember, `b` in its Lease, and `c` nowhere.
+    #[test]
+    fn the_state_of_backups_comes_from_the_record_of_the_leader() {
+        let (store, mut writer) = reflector::store();
+        for name in ["a", "b", "c"] {
+            let etcd = json!({
+                "metadata": {"name": name, "namespace": "ns"},
+                "spec": {"replicas": 1, "backup": {"store": {"provider": "S3"}}},
+                "status": {
+                    "lastBackupTime": "1970-01-01T00:01:00Z",
+                    "conditions": [{"type": "Ready", "status": "True"}, {"type": "BackupReady", "status": "True"}],
+                    "members": [{"name": format!("{name}-0"), "role": "Leader", "status": "Ready"}],
+                },
+            });
+            let etcd: Guarded<Etcd> = serde_json::from_value(etcd).unwrap();
+            writer.apply_watcher_event(&watcher::Event::Apply(etcd));
+        }
+        let status = json!({"snapshots": {
+            "uncoveredRevisions": 0, "coveredUntil": clock::now(), "lastFull": {"timestamp": "1970-01-01T00:01:00Z"},
+        }});
+        let member = json!({"metadata": {"name": "a-0", "namespace": "ns"}, "status": status});
+        let member: Guarded<EtcdMember> = serde_json::from_value(member).unwrap();
+        let annotations = json!({annotation::MEMBER_STATUS: status.to_string()});
+        let lease = json!({"metadata": {"name": "b-0", "namespace": "ns", "annotations": annotations}});
+        let lease: Guarded<Lease> = serde_json::from_value(lease).unwrap();
+        let metrics = registry_of(store, Cache::from_iter([member]), Cache::from_iter([lease]));
+        let text = metrics.encode().unwrap();
+        for (name, state) in [("a", "Complete"), ("b", "Complete"), ("c", "Trailing")] {
+            let line =
+                format!(r#"etcddruid_etcd_backup_state{{namespace="ns",etcd="{name}",state="{state}"}} 1"#);
+            assert!(text.lines().any(|l| l == line), "{line} in\n{text}");
+        }
+    }
 
     #[test]
     fn series_exist_as_long_as_their_etcd() {
@@ -196,16 +308,15 @@ mod tests {
             serde_json::from_value::<Guarded<Etcd>>(etcd).unwrap()
         };
         let (store, mut writer) = reflector::store();
-        let metrics = Registry::default();
-        metrics.register(|registry| {
-            registry.register_collector(Box::new(StatusCollector(store, Scope::default())));
-        });
+        let metrics = registry_of(store, Cache::from_iter([]), Cache::from_iter([]));
         writer.apply_watcher_event(&watcher::Event::Apply(etcd("a", "True")));
         writer.apply_watcher_event(&watcher::Event::Apply(etcd("b", "Unknown")));
         let text = metrics.encode().unwrap();
         for line in [
             r#"etcddruid_etcd_condition{namespace="ns",etcd="b",type="Ready",status="Unknown",reason=""} 1"#,
             r#"etcddruid_etcd_member_status{namespace="ns",etcd="b",member="m-0",status="NotReady",reason="WrongVolume"} 1"#,
+            r#"etcddruid_etcd_backup_state{namespace="ns",etcd="b",state="Unknown"} 1"#,
+            r#"etcddruid_etcd_update_state{namespace="ns",etcd="b",state="Unknown"} 1"#,
             r#"etcddruid_etcd_quorate{namespace="ns",etcd="a"} 1"#,
             r#"etcddruid_etcd_members{namespace="ns",etcd="b"} 3"#,
             r#"etcddruid_etcd_members_ready{namespace="ns",etcd="b"} 2"#,
