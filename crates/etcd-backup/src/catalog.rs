@@ -44,7 +44,7 @@ use snapstore::{
 pub(crate) use self::chain::ChosenChain;
 use self::clusters::{ClusterQuery, Eligibility, SnapshotClaim};
 pub use self::{
-    chain::{ChainError, MIN_REVISION_BUMP, RestorePoint},
+    chain::{ChainError, RestorePoint},
     damage::{Damage, DamageCause, Fallback, RevisionRange, UnusableSnapshot, is_damage},
     passed_over::PassedOver,
 };

@@ -19,14 +19,18 @@
 mod comparison;
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
+    mem,
     sync::Arc,
 };
 
+use jiff::Timestamp;
 use service::error_chain;
 use snapstore::{
-    ErrorKind, Listing, Result, SnapshotKind, SnapshotName, SnapshotStore, StoredSnapshot,
+    ErrorKind, Extent, Listing, ManifestIndex, Point, Result, SnapshotKind, SnapshotName, SnapshotStore,
+    StoredSnapshot,
     manifest::SnapshotMetadata,
+    retention::{Rules, own_snapshots},
 };
 use tracing::warn;
 
@@ -43,27 +47,46 @@ pub struct KeyCountReader {
     fulls: HashMap<SnapshotName, SnapshotMetadata>,
     /// The number of keys created minus keys deleted, for a delta and the span of it that was counted.
     deltas: HashMap<(SnapshotName, Span), i64>,
+    /// The sums of the chains that excerpts leave out. Those get no new deltas, so each is listed once.
+    old_chains: HashMap<Span, KeyChanges>,
 }
 
 impl KeyCountReader {
-    /// Returns a verdict for each usable full snapshot of a listing, the oldest first.
+    /// Returns a verdict for each usable full snapshot of the Etcd, the oldest first. The arguments are those of
+    /// [`snapstore::retention::plan`].
     pub async fn compare(
         &mut self,
         store: &Arc<SnapshotStore>,
-        mut listing: Listing,
+        listing: &Listing,
+        manifests: &ManifestIndex,
+        rules: &Rules,
     ) -> Result<Vec<(CountedFull, KeyCountVerdict)>> {
-        listing.snapshots.retain(StoredSnapshot::is_usable);
+        let listing = usable(listing, manifests, rules);
         self.retain_listed(&listing);
         let fulls = self.count_fulls(store, &listing).await?;
         let mut spans = HashMap::new();
         loop {
-            match compare(&fulls, |span| spans.get(&span).copied()) {
+            let span = match compare(&fulls, |span| spans.get(&span).copied()) {
                 Ok(verdicts) => return Ok(fulls.into_iter().zip(verdicts).collect()),
-                Err(span) => {
-                    let changes = self.key_changes(store, &listing, span).await?;
-                    spans.insert(span, changes);
+                Err(span) => span,
+            };
+            let mut sum = KeyChanges {
+                net: 0,
+                end: span.after,
+            };
+            for chain in chains_of(span, &fulls) {
+                // The delta that spans a full snapshot begins before it.
+                let changes = if listing.omitted.has_deltas_between(chain.after - 1, chain.to) {
+                    self.of_old_chain(store, manifests, rules, chain).await?
+                } else {
+                    self.key_changes(store, &listing, chain).await?
+                };
+                sum.net += changes.net;
+                if sum.end >= chain.after {
+                    sum.end = sum.end.max(changes.end);
                 }
             }
+            spans.insert(span, sum);
         }
     }
 
@@ -71,6 +94,35 @@ impl KeyCountReader {
         let listed: HashSet<_> = listing.snapshots.iter().map(|stored| &stored.name).collect();
         self.fulls.retain(|name, _| listed.contains(name));
         self.deltas.retain(|(name, _), _| listed.contains(name));
+        let revisions: HashSet<_> = listed.iter().map(|name| name.last_revision).collect();
+        self.old_chains
+            .retain(|chain, _| revisions.contains(&chain.after) && revisions.contains(&chain.to));
+    }
+
+    async fn of_old_chain(
+        &mut self,
+        store: &Arc<SnapshotStore>,
+        manifests: &ManifestIndex,
+        rules: &Rules,
+        chain: Span,
+    ) -> Result<KeyChanges> {
+        if let Some(changes) = self.old_chains.get(&chain) {
+            return Ok(*changes);
+        }
+        let extent = Extent {
+            periods: vec![(Point::Revision(chain.after), Point::Revision(chain.to - 1))],
+            is_routine: true,
+            ..Extent::default()
+        };
+        let listing = store.list_excerpt(&extent).await?.with_all_fulls();
+        let mut manifests = manifests.clone();
+        manifests.refresh(store, &listing).await?;
+        let listing = usable(&listing, &manifests, rules);
+        let changes = self.key_changes(store, &listing, chain).await?;
+        self.deltas
+            .retain(|(_, part), _| part.to <= chain.after || chain.to <= part.after);
+        self.old_chains.insert(chain, changes);
+        Ok(changes)
     }
 
     async fn count_fulls(
@@ -174,4 +226,24 @@ impl KeyCountReader {
         self.deltas.insert(key, net);
         Ok(net)
     }
+}
+
+fn usable(listing: &Listing, manifests: &ManifestIndex, rules: &Rules) -> Listing {
+    let mut own = own_snapshots(listing, manifests, rules, Timestamp::now());
+    own.snapshots.retain(StoredSnapshot::is_usable);
+    own
+}
+
+/// Cuts a span at each full snapshot, so that the deltas of one chain are in memory at a time.
+fn chains_of(span: Span, fulls: &[CountedFull]) -> Vec<Span> {
+    let revisions = fulls.iter().map(|full| full.name.last_revision);
+    let ends: BTreeSet<_> = revisions
+        .filter(|revision| (span.after + 1..=span.to).contains(revision))
+        .collect();
+    let mut after = span.after;
+    let chain = |to| Span {
+        after: mem::replace(&mut after, to),
+        to,
+    };
+    ends.into_iter().map(chain).collect()
 }

@@ -32,6 +32,8 @@ mod tests;
 
 use jiff::Timestamp;
 
+pub use snapstore::MIN_REVISION_BUMP;
+
 pub use self::{
     backups::{Backups, NewDataDir, Outcome, RemoteChain, RunError},
     destination::{Credentials, Destination, Replaces, RestoredAuth},
@@ -43,8 +45,8 @@ pub use self::{
 };
 pub use crate::{
     catalog::{
-        ChainError, Damage, DamageCause, Fallback, MIN_REVISION_BUMP, PassedOver, RestorePoint,
-        RevisionRange, UnusableSnapshot, is_damage,
+        ChainError, Damage, DamageCause, Fallback, PassedOver, RestorePoint, RevisionRange, UnusableSnapshot,
+        is_damage,
     },
     snapshot::ReadManifest,
 };

@@ -51,6 +51,7 @@ mod secondary;
 mod secrets;
 mod settings;
 mod snapshotter;
+mod store_size;
 #[cfg(test)]
 mod testing;
 mod upload;

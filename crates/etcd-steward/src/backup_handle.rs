@@ -132,6 +132,6 @@ impl BackupHandle {
 
     /// The newest chain, as the store lists it.
     pub async fn latest(&self) -> Result<NewestChain, snapstore::Error> {
-        Ok(NewestChain::new(&self.store.list().await?))
+        Ok(NewestChain::new(&self.store.list_newest().await?))
     }
 }

@@ -81,7 +81,12 @@ impl Client {
                 page => page?,
             };
             pages.check(page.blobs.blobs.iter().map(|blob| blob.name.as_str()))?;
-            blobs.extend(page.blobs.blobs.into_iter().filter(|blob| pages.wants(&blob.name)));
+            blobs.extend(
+                page.blobs
+                    .blobs
+                    .into_iter()
+                    .filter(|blob| pages.wants(&blob.name)),
+            );
             // Present but empty on the last page.
             let is_truncated = page.next_marker.as_ref().map(|marker| !marker.is_empty());
             let token = pages.next(is_truncated, page.next_marker)?;

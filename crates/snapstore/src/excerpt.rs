@@ -1,5 +1,5 @@
 //! Lists a store without the chains that a reader doesn't need, so that its work doesn't grow with the history. See
-//! docs/design/0057-excerpts.md.
+//! docs/design/0056-excerpts.md.
 //!
 //! An *excerpt* has the newest chain of each cluster, and the chains of the [periods](Extent::periods) that the reader names.
 //! The full snapshots are listed first, and their names say which deltas can be skipped ([`selection`]).
@@ -21,7 +21,7 @@ mod selection;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::HashMap, ops::Range, sync::Mutex, time::Duration};
+use std::{collections::HashMap, mem, ops::Range, time::Duration};
 
 use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
@@ -61,8 +61,6 @@ pub struct Extent {
     pub periods: Vec<(Point, Point)>,
     /// So many chains before and after those are listed too.
     pub margin: usize,
-    /// Whether the full snapshots of the other chains are listed.
-    pub has_all_fulls: bool,
     /// Whether the reader lists again and again. It then learns of `v1/` and the bucket's settings only once an hour.
     pub is_routine: bool,
     /// The listing fails with more deltas and manifests of deltas than these.
@@ -74,7 +72,6 @@ impl Default for Extent {
         Self {
             periods: Vec::new(),
             margin: 1,
-            has_all_fulls: false,
             is_routine: false,
             limit: MAX_LISTED_OBJECTS,
         }
@@ -96,39 +93,44 @@ impl Extent {
 pub struct Omitted {
     /// Deltas whose first revision is in one of these ranges.
     deltas: Vec<Range<i64>>,
-    /// Whether any full snapshots are left out.
-    pub(crate) fulls: bool,
+    /// The full snapshots of the other chains. They are known, but a reader that had them would read all their manifests.
+    pub(crate) fulls: Vec<StoredSnapshot>,
     /// Whether the store was too large to be listed on one page.
     is_large: bool,
 }
 
 impl Omitted {
-    /// Whether the listing has all of the store.
-    pub fn is_nothing(&self) -> bool {
-        self.deltas.is_empty() && !self.fulls
-    }
-
-    /// Whether a delta that continues `revision` would be left out.
-    pub fn has_delta_after(&self, revision: i64) -> bool {
-        self.has_deltas_between(revision, revision + 1)
-    }
-
     /// Whether any delta would be left out that begins after the revision `after`, and not after `to`.
     pub fn has_deltas_between(&self, after: i64, to: i64) -> bool {
         let overlaps = |range: &Range<i64>| range.start <= to && after + 1 < range.end;
         after < to && self.deltas.iter().any(overlaps)
     }
 
+    /// Whether a snapshot that is left out may have one of the revisions `from` to `to`.
+    pub fn may_have(&self, from: i64, to: i64) -> bool {
+        let has_revision = |full: &StoredSnapshot| (from..=to).contains(&full.name.last_revision);
+        self.has_deltas_between(from - 1, to) || self.fulls.iter().any(has_revision)
+    }
+
     fn has_delta(&self, name: &SnapshotName) -> bool {
-        name.kind == SnapshotKind::Delta && self.has_delta_after(name.start_revision - 1)
+        let start = name.start_revision;
+        name.kind == SnapshotKind::Delta && self.has_deltas_between(start - 1, start)
     }
 }
 
 impl Listing {
-    /// About how many requests this excerpt has cost.
+    /// This excerpt with the full snapshots of all chains.
+    #[must_use]
+    pub fn with_all_fulls(mut self) -> Self {
+        self.snapshots.extend(mem::take(&mut self.omitted.fulls));
+        self.snapshots.sort_by(|a, b| a.name.cmp(&b.name));
+        self
+    }
+
+    /// About how many requests this excerpt has cost. Each snapshot has a manifest.
     pub fn requests(&self) -> usize {
         let sections = if self.omitted.is_large { SECTIONS } else { 1 };
-        sections + 2 * self.snapshots.len() / PAGE
+        sections + 2 * (self.snapshots.len() + self.omitted.fulls.len()) / PAGE
     }
 }
 
@@ -159,7 +161,7 @@ impl SnapshotStore {
         if skips_v1 {
             paths = paths.without(&starting_with("v1/"));
         }
-        let listing = match self.list_if_small(memory, &paths).await? {
+        let listing = match self.list_if_small(&paths).await? {
             Some(whole) => whole,
             None => Box::pin(self.list_by_sections(extent, paths)).await?,
         };
@@ -170,7 +172,8 @@ impl SnapshotStore {
         Ok(self.without_awaited(listing))
     }
 
-    async fn list_if_small(&self, memory: &Mutex<Memory>, paths: &Paths) -> Result<Option<Listing>> {
+    async fn list_if_small(&self, paths: &Paths) -> Result<Option<Listing>> {
+        let memory = &self.excerpts;
         if lock(memory).is_large {
             return Ok(None);
         }
@@ -200,17 +203,16 @@ impl SnapshotStore {
                 break deltas;
             }
         };
-        let mut omitted = Omitted {
+        let is_far = |stored: &mut StoredSnapshot| is_full(&&*stored) && !selection.has_full(&stored.name);
+        let omitted = Omitted {
             deltas: selection.omitted(),
-            fulls: false,
+            fulls: listing.snapshots.extract_if(.., is_far).collect(),
             is_large: true,
         };
-        listing.snapshots.extend(deltas.snapshots);
-        listing.snapshots.retain(|stored| {
-            let is_needless = is_full(&stored) && !extent.has_all_fulls && !selection.has_full(&stored.name);
-            omitted.fulls |= is_needless;
-            !is_needless && !omitted.has_delta(&stored.name)
-        });
+        let wanted = deltas.snapshots.into_iter();
+        listing
+            .snapshots
+            .extend(wanted.filter(|stored| !omitted.has_delta(&stored.name)));
         listing.snapshots.sort_by(|a, b| a.name.cmp(&b.name));
         let orphans = deltas.orphaned_manifests.into_iter();
         let orphans = orphans.filter(|orphan| !omitted.has_delta(&orphan.snapshot));
@@ -236,7 +238,11 @@ impl SnapshotStore {
                     Some(cluster) => Option::clone(cluster),
                     None => self.named_cluster(full).await?,
                 };
-                read.extend(full.manifest.as_ref().map(|_| (full.name.clone(), cluster.clone())));
+                read.extend(
+                    full.manifest
+                        .as_ref()
+                        .map(|_| (full.name.clone(), cluster.clone())),
+                );
                 ends.push(cluster);
             }
             if ends[0] != ends[1] {
@@ -246,7 +252,9 @@ impl SnapshotStore {
                 continue;
             }
             match histories.last_mut() {
-                Some(last) if halves.contains(&range.start) && last_cluster == ends[0] => last.end = range.end,
+                Some(last) if halves.contains(&range.start) && last_cluster == ends[0] => {
+                    last.end = range.end;
+                }
                 _ => histories.push(range),
             }
             last_cluster = ends.swap_remove(0);

@@ -14,7 +14,10 @@
 //! [`ManifestIndex::assume`], which costs no request. Retention refreshes a copy of the index, and so reads the full
 //! snapshot's manifest. Only if a full snapshot of another cluster appears does it read those of the deltas too.
 
-use std::{collections::{BTreeMap, HashSet}, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
 
 use etcd_storage::chain::SnapshotKind;
 use futures::future::try_join_all;
@@ -136,9 +139,9 @@ impl ManifestIndex {
 
     /// Forgets the snapshots that were deleted, and the deltas that an excerpt leaves out.
     pub fn retain_listed(&mut self, listing: &Listing) {
-        let listed: HashSet<_> = listing.snapshots.iter().map(|stored| &stored.name).collect();
-        let may_exist = |name: &SnapshotName| listing.omitted.fulls && name.kind == SnapshotKind::Full;
-        self.entries.retain(|name, _| listed.contains(name) || may_exist(name));
+        let listed = listing.snapshots.iter().chain(&listing.omitted.fulls);
+        let listed: HashSet<_> = listed.map(|stored| &stored.name).collect();
+        self.entries.retain(|name, _| listed.contains(name));
     }
 
     /// The origin of a snapshot, at any trust. `None` if it wasn't looked up, or is unattributed.

@@ -2,8 +2,7 @@
 
 use std::ops::Range;
 
-/// The most objects in one listing. A week of deltas of one second has 1.2 million, with their manifests.
-pub const MAX_LISTED_OBJECTS: usize = 1_500_000;
+pub use user_input::limits::MAX_LISTED_OBJECTS;
 
 /// Paths below the prefix of a store, such as `v2/<name>`.
 #[derive(Debug, Clone)]
@@ -93,7 +92,9 @@ mod tests {
     #[test]
     fn ranges_are_added_and_taken_away() {
         let paths = Paths::all().without(&starting_with("v1/"));
-        let paths = paths.without(&starting_with("v2/I")).with(starting_with("v2/Incr-5"));
+        let paths = paths
+            .without(&starting_with("v2/I"))
+            .with(starting_with("v2/Incr-5"));
         for (path, expected) in [
             ("v1/a", false),
             ("v2/Full", true),

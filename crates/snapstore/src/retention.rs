@@ -8,6 +8,7 @@
 //! - The newest verified full snapshot stays, with all snapshots after it. While the present cluster has no verified
 //!   one, no snapshot is deleted: a full snapshot that was never read back may not restore.
 //! - A snapshot stays as long as any later delta of its chain does. Otherwise that delta would be useless.
+//! - A chain whose deltas the listing leaves out stays whole. A [`Sweep`] lists such chains when they are due.
 //! - An unscheduled full snapshot never displaces a scheduled one. Otherwise a script that causes many snapshots could
 //!   push out a week of backups in minutes.
 //! - A prefix may be shared, so objects with unknown names are never deleted. Nor are snapshots whose manifests name
@@ -28,6 +29,7 @@ mod decision;
 mod fulls;
 mod policy;
 mod rule;
+mod sweep;
 #[cfg(test)]
 mod tests;
 mod timelines;
@@ -43,6 +45,7 @@ pub use self::{
     decision::{Action, Decision},
     policy::{KeepFulls, Policy, Rules},
     rule::Rule,
+    sweep::Sweep,
 };
 use crate::{
     listing::{Listing, StoredSnapshot, UnknownObject},
@@ -55,6 +58,8 @@ use crate::{
 /// rest. A manifest shares the decision for its snapshot, and a snapshot that awaits its manifest gets none. Does no I/O.
 ///
 /// `is_verified` tells whether a full snapshot is known to be good, so that it may replace those before it.
+///
+/// An excerpt needs [all full snapshots](Listing::with_all_fulls), because the policy counts them.
 ///
 /// Callers must delete in reverse order, so that what remains of a chain can be restored even if they are interrupted.
 pub fn plan<'a>(
@@ -74,6 +79,7 @@ pub fn plan<'a>(
         policy: &rules.policy,
         manifests,
         without_base: decide_deltas_without_base(listing),
+        omitted: &listing.omitted,
         now,
     };
     let mut decisions = planner.decide(&own, is_verified);
@@ -100,6 +106,7 @@ pub fn own_snapshots(listing: &Listing, manifests: &ManifestIndex, rules: &Rules
     snapshots.sort_by(|a, b| a.name.cmp(&b.name));
     Listing {
         snapshots,
+        omitted: listing.omitted.clone(),
         ..Listing::default()
     }
 }

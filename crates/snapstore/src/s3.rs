@@ -39,10 +39,11 @@ impl BucketClient for Client {
     const SCHEME: &'static str = "s3";
 
     async fn list(&self, location: &Location, keys: &Paths) -> Result<Vec<ListedObject>> {
-        let Immutability { versioned, retention } = match self.recent_immutability().filter(|_| keys.is_routine) {
-            Some(recent) => recent,
-            None => self.immutability(location).await?,
-        };
+        let Immutability { versioned, retention } =
+            match self.recent_immutability().filter(|_| keys.is_routine) {
+                Some(recent) => recent,
+                None => self.immutability(location).await?,
+            };
         let mut listed = Vec::new();
         for folder in location.folders(keys) {
             let action = location.action("list");

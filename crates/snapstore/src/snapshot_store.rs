@@ -2,7 +2,7 @@
 //! manifest is written after the snapshot, and verified before the snapshot is used.
 
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
     io,
     ops::Range,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -28,6 +28,9 @@ use crate::{
     store::{ByteStream, Object, ObjectStore},
 };
 
+/// Each upload that fails and is given up leaves a pending manifest. Only those of the newest snapshots are still asked for.
+const MAX_PENDING_MANIFESTS: usize = 256;
+
 /// Snapshots in an object store.
 #[derive(Debug)]
 pub struct SnapshotStore {
@@ -39,7 +42,7 @@ pub struct SnapshotStore {
     accepts_unknown_keys: bool,
     /// Manifests that are still to be stored, by the names of their snapshots. A retried [`put`](Self::put) finds its
     /// manifest here, and doesn't upload the snapshot twice.
-    pending_manifests: Mutex<HashMap<SnapshotName, PendingManifest>>,
+    pending_manifests: Mutex<BTreeMap<SnapshotName, PendingManifest>>,
     /// Objects that earlier probes have left in the store, the oldest first. Locked during a probe.
     pub(crate) left_probes: tokio::sync::Mutex<Vec<LeftProbe>>,
     pub(crate) excerpts: Mutex<excerpt::Memory>,
@@ -197,7 +200,11 @@ impl SnapshotStore {
             };
             if let Some(envelope) = envelope {
                 let pending = PendingManifest { envelope, sent };
-                lock(&self.pending_manifests).insert(name.clone(), pending);
+                let mut all = lock(&self.pending_manifests);
+                all.insert(name.clone(), pending);
+                if all.len() > MAX_PENDING_MANIFESTS {
+                    all.pop_first();
+                }
             }
         }
         stored
@@ -225,7 +232,9 @@ impl SnapshotStore {
     }
 
     async fn find(&self, name: &SnapshotName) -> Result<Option<StoredSnapshot>> {
-        let listing = self.list_excerpt(&Extent::around([Point::Snapshot(name.clone())])).await?;
+        let listing = self
+            .list_excerpt(&Extent::around([Point::Snapshot(name.clone())]))
+            .await?;
         Ok(listing.stored().find(|stored| stored.name == *name).cloned())
     }
 

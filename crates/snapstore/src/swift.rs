@@ -87,7 +87,9 @@ impl BucketClient for Client {
     /// object.
     async fn delete(&self, object: &Object) -> Result<()> {
         let action = format!("delete {}", object.key);
-        let segments = self.list_below(&format!("{}/", object.key), &Paths::all(), &action).await?;
+        let segments = self
+            .list_below(&format!("{}/", object.key), &Paths::all(), &action)
+            .await?;
         let segments = segments.into_iter().map(|segment| segment.object.key);
         self.delete_all(vec![object.key.clone()]).await?;
         self.delete_all(segments.collect()).await

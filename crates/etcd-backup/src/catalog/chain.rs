@@ -8,14 +8,10 @@ use etcd_storage::{
     object::RestoreTarget,
 };
 use jiff::Timestamp;
+use snapstore::{MIN_REVISION_BUMP, Point};
 
 use super::{Catalog, Damage, DamageCause, Entry, Fallback, RevisionRange, UnusableSnapshot};
 use crate::snapshot::ReadManifest;
-
-/// The least amount by which a restore raises the revision, so that no client has seen a higher one. Kubernetes'
-/// instructions for restoring etcd recommend the same. A jump of this size between two snapshots is therefore the mark
-/// of a restore, not a gap.
-pub const MIN_REVISION_BUMP: i64 = 1_000_000_000;
 
 /// The state to restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -28,6 +24,18 @@ pub enum RestorePoint {
     Time(Timestamp),
     /// The state at the end of the snapshot with this name.
     Snapshot(String),
+}
+
+impl RestorePoint {
+    /// The place in the history that a listing has to include. A name that is no snapshot's has none, and is refused later.
+    pub(crate) fn in_store(&self) -> Point {
+        match self {
+            Self::Latest => Point::Newest,
+            Self::Revision(revision) => Point::Revision(*revision),
+            Self::Time(time) => Point::Time(*time),
+            Self::Snapshot(name) => name.parse().map_or(Point::Newest, Point::Snapshot),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -51,7 +51,7 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let listing = store.list().await?;
+    let listing = store.list_newest().await?;
     let rules = Rules::newest(Purpose::Check, args.etcd_uid.as_deref());
     let mut backups = Backups::of_listing(&store, listing.clone(), rules).await?;
     let interrupt = Interrupt::listen()?;

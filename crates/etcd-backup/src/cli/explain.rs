@@ -28,7 +28,13 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let survey = Survey::read(&store, &args.retention, args.etcd_uid.as_deref()).await?;
+    let survey = Survey::read(
+        &store,
+        store.list().await?,
+        &args.retention,
+        args.etcd_uid.as_deref(),
+    )
+    .await?;
     let base = match survey.base(&store).await {
         Err(error) if error.kind().needs_setting() => {
             warn!(%error, "old backups aren't deleted, because their keys can't be counted");

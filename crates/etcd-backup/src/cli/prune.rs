@@ -2,9 +2,8 @@
 
 use std::io::{self, Write};
 
-use jiff::Timestamp;
 use serde::Serialize;
-use snapstore::retention;
+use snapstore::retention::Decision;
 
 use super::{
     error::CliError,
@@ -28,12 +27,11 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let survey = Survey::read(&store, &args.retention, Some(&args.etcd_uid)).await?;
+    let listing = store.list_newest().await?;
+    let survey = Survey::read(&store, listing, &args.retention, Some(&args.etcd_uid)).await?;
     let base = survey.base(&store).await?;
     let decisions = survey.plan(base);
-    let is_due = decisions
-        .iter()
-        .any(|decision| decision.action == retention::Action::Delete);
+    let is_due = decisions.iter().any(Decision::may_be_due);
     let mut report = PruneReport::default();
     if let Some(base) = base.filter(|_| is_due) {
         if let Verdict::Damaged { reason } | Verdict::Unknown { reason, .. } =
@@ -42,7 +40,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
             let name = base.name.clone();
             return Err(CliError::Unverified { name, reason });
         }
-        let summary = retention::collect(store.objects(), &decisions, Timestamp::now()).await;
+        let summary = survey.sweep(&store, base).await?;
         if let Some(failure) = summary.failed.into_iter().next() {
             return Err(failure.error.into());
         }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use jiff::Timestamp;
 use snapstore::{
     Listing, ManifestIndex, SnapshotStore, StoredSnapshot,
-    retention::{self, Decision, KeepFulls, Policy, Rules},
+    retention::{self, Decision, KeepFulls, Policy, RetentionSummary, Rules, Sweep},
 };
 use user_input::time_flags;
 
@@ -61,10 +61,11 @@ pub(super) struct Survey {
 impl Survey {
     pub(super) async fn read(
         store: &SnapshotStore,
+        listing: Listing,
         args: &RetentionArgs,
         etcd_uid: Option<&str>,
     ) -> snapstore::Result<Self> {
-        let listing = store.list().await?;
+        let listing = listing.with_all_fulls();
         let mut manifests = ManifestIndex::default();
         manifests.refresh(store, &listing).await?;
         let cluster = manifests.latest_cluster(&listing, etcd_uid);
@@ -88,8 +89,10 @@ impl Survey {
         if !self.has_backups {
             return Ok(None);
         }
-        let own = retention::own_snapshots(&self.listing, &self.manifests, &self.rules, Timestamp::now());
-        let compared = KeyCountReader::default().compare(store, own).await?;
+        let mut reader = KeyCountReader::default();
+        let compared = reader
+            .compare(store, &self.listing, &self.manifests, &self.rules)
+            .await?;
         let newest = compared.iter().rfind(|(full, verdict)| {
             *verdict == KeyCountVerdict::Plausible
                 && self.manifests.cluster_of(&full.name) == self.rules.cluster.as_deref()
@@ -100,6 +103,18 @@ impl Survey {
                 .iter()
                 .find(|stored| stored.name == full.name)
         }))
+    }
+
+    /// Deletes what is due, given that `base` is intact.
+    pub(super) async fn sweep(
+        &self,
+        store: &SnapshotStore,
+        base: &StoredSnapshot,
+    ) -> snapstore::Result<RetentionSummary> {
+        let (listing, mut manifests) = (self.listing.clone(), self.manifests.clone());
+        Sweep::new(store, &self.rules)
+            .run(listing, &mut manifests, |full| full == base, store.objects())
+            .await
     }
 
     pub(super) fn plan(&self, base: Option<&StoredSnapshot>) -> Vec<Decision<'_>> {

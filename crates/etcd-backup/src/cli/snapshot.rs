@@ -55,7 +55,7 @@ pub(super) fn next_full_time(listing: &Listing, revision: i64) -> Timestamp {
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let listing = store.list().await?;
+    let listing = store.list_newest().await?;
     let bar = ProgressBar::spinner("reading the snapshot");
     let spooled = args.etcd.fetch(args.compression, &args.temp_dir).await?;
     let revision = spooled.summary.revision;

@@ -33,9 +33,13 @@ pub struct Args {
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let store = args.common.store.open()?;
-    let (listing, etcd_uid) = (store.list().await?, args.etcd_uid.as_deref());
+    let listing = if args.all {
+        store.list().await?
+    } else {
+        store.list_newest().await?
+    };
     // A missing key is reported for each snapshot that needs it.
-    let rules = Rules::newest(Purpose::Survey, etcd_uid);
+    let rules = Rules::newest(Purpose::Survey, args.etcd_uid.as_deref());
     let mut backups = Backups::of_listing(&store, listing.clone(), rules).await?;
     let timelines = timelines(&store, listing, &backups, &args).await?;
     let mut chains: Vec<_> = timelines

@@ -155,7 +155,7 @@ async fn list_snapshots_and_clusters(
     {
         return Err(Refusal::Future(since));
     }
-    let listing = store.list().await?;
+    let listing = store.list_excerpt(&span.extent()).await?;
     let mut backups = Backups::of_listing(store, listing.clone(), rules).await?;
     if listing.snapshots.is_empty() {
         // The planner's refusal names the objects that were passed over, so it is the better error.

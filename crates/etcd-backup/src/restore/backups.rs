@@ -15,7 +15,8 @@ use etcd_storage::{
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use snapstore::{
-    Listing, SnapshotName, SnapshotStore, StoredSnapshot, lineage::Origin, manifest::SnapshotMetadata,
+    Listing, Omitted, SnapshotName, SnapshotStore, StoredSnapshot, lineage::Origin,
+    manifest::SnapshotMetadata,
 };
 use tracing::info;
 
@@ -26,18 +27,26 @@ use super::{
     rules::{Purpose, Rules},
 };
 use crate::{
-    catalog::{Catalog, RestorePoint, UnreadManifests, UnusableSnapshot},
+    catalog::{Catalog, ChainError, RestorePoint, UnreadManifests, UnusableSnapshot},
     snapshot::{Downloads, MAX_CONCURRENT_REQUESTS, ReadManifest},
     verify::{Verdict, Verification},
 };
 
+/// By this factor the margin of an excerpt grows when a plan needs more of the store.
+const WIDENING: usize = 8;
+
 /// The backups in a store, as of one listing, under one set of rules. Remembers which snapshots turned out to be
-/// damaged.
+/// damaged. If the listing is an excerpt, and the way around damage may lead through what it leaves out, more is listed.
 #[derive(Debug)]
 pub struct Backups {
     store: Arc<SnapshotStore>,
     rules: Rules,
     catalog: Catalog,
+    omitted: Omitted,
+    /// Of the last listing, see [`snapstore::Extent::margin`].
+    margin: usize,
+    /// The names of the snapshots that turned out to be damaged, and the reasons.
+    damaged: Vec<(String, String)>,
 }
 
 /// A chain that is downloaded while it is read, on a thread outside the runtime.
@@ -82,9 +91,10 @@ pub trait RunError: From<Refusal> {
 
 impl Backups {
     pub async fn open(store: &Arc<SnapshotStore>, rules: Rules) -> Result<Self, Refusal> {
-        Self::of_listing(store, store.list().await?, rules).await
+        Self::of_listing(store, store.list_excerpt(&rules.extent()).await?, rules).await
     }
 
+    /// `listing` must have the [extent](Rules::extent) of the rules.
     pub async fn of_listing(
         store: &Arc<SnapshotStore>,
         listing: Listing,
@@ -97,8 +107,11 @@ impl Backups {
         }
         let mut backups = Self {
             store: Arc::clone(store),
+            margin: rules.extent().margin,
             rules,
+            omitted: listing.omitted.clone(),
             catalog: Catalog::new(listing),
+            damaged: Vec::new(),
         };
         while let Err(unread) = select(&mut backups.catalog, &backups.rules) {
             backups.read(unread).await?;
@@ -112,10 +125,37 @@ impl Backups {
             match try_plan(&mut self.catalog, &self.rules, || {
                 self.store.encryption().recipients()
             }) {
+                Ok(planned) if self.may_lack_snapshots(&planned) => self.widen().await?,
                 Ok(planned) => return planned,
                 Err(unread) => self.read(unread).await?,
             }
         }
+    }
+
+    /// Whether the listing may leave out revisions for want of which a plan fails or gives data up.
+    fn may_lack_snapshots(&self, planned: &Result<Plan, Refusal>) -> bool {
+        let missing = match planned {
+            Ok(plan) => plan.lost,
+            Err(Refusal::NoChain {
+                cause: ChainError::Damaged(damage),
+                ..
+            }) => damage.missing,
+            Err(_) => None,
+        };
+        missing.is_some_and(|missing| self.omitted.may_have(missing.from, missing.to))
+    }
+
+    async fn widen(&mut self) -> snapstore::Result<()> {
+        self.margin *= WIDENING;
+        let mut extent = self.rules.extent();
+        extent.margin = self.margin;
+        let listing = self.store.list_excerpt(&extent).await?;
+        self.omitted = listing.omitted.clone();
+        self.catalog = Catalog::new(listing);
+        for (name, reason) in &self.damaged {
+            self.catalog.mark_damaged(name, reason);
+        }
+        Ok(())
     }
 
     /// Calls `write` to make a data directory from the plan, and checks the result against the pinned plan and the
@@ -242,6 +282,7 @@ impl Backups {
 
     /// Keeps a snapshot out of later plans. Returns false if it was kept out before.
     pub(crate) fn mark_damaged(&mut self, name: &str, reason: &str) -> bool {
+        self.damaged.push((name.to_owned(), reason.to_owned()));
         self.catalog.mark_damaged(name, reason)
     }
 

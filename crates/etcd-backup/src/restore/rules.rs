@@ -1,5 +1,7 @@
 //! The caller's input to a restore plan: which state, of which Etcd, and how much may be lost.
 
+use snapstore::Extent;
+
 use super::{destination::Destination, plan::PinnedPlan, recorded::Recorded};
 use crate::catalog::RestorePoint;
 
@@ -28,6 +30,17 @@ impl Rules {
             purpose,
             etcd_uid: etcd_uid.map(str::to_owned),
             ..Self::default()
+        }
+    }
+
+    /// The part of the store that has the chain, unless that is damaged.
+    pub fn extent(&self) -> Extent {
+        let point = self.point.in_store();
+        let pinned = self.pinned.as_ref().map(|pinned| pinned.full_snapshot.clone());
+        let start = pinned.map_or_else(|| point.clone(), |full| RestorePoint::Snapshot(full).in_store());
+        Extent {
+            periods: vec![(start, point)],
+            ..Extent::default()
         }
     }
 }

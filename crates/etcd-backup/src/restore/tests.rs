@@ -3,7 +3,7 @@ use std::sync::Arc;
 use etcd_storage::auth::AuthState;
 use serde_json::{Value, json};
 use snapstore::{
-    Body, Provider, StoreConfig, StoredSnapshot,
+    Body, Provider, SnapshotKind, SnapshotName, SnapshotStore, StoreConfig, StoredSnapshot,
     manifest::{Signing, SnapshotMetadata},
 };
 
@@ -445,4 +445,67 @@ async fn snapshots_of_another_etcd_leave_no_gap() {
             "Incr-00000501-00000510-112.gz".to_owned()
         )]
     );
+}
+
+/// 60 chains of 20 deltas, with a revision and a second for each, are more than a page. The `empty` snapshots are damaged.
+fn large_store(empty: impl Fn(&SnapshotName) -> bool) -> (Arc<SnapshotStore>, tempfile::TempDir) {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::create_dir(folder.path().join("v2")).unwrap();
+    let deltas = (21..=1220).map(|at| format!("Incr-{at:08}-{at:08}-{at}"));
+    let fulls = (20..1220)
+        .step_by(20)
+        .map(|at| format!("Full-00000000-{at:08}-{at}"));
+    for name in deltas.chain(fulls) {
+        let size = if empty(&name.parse().unwrap()) { 0 } else { 64 };
+        std::fs::write(folder.path().join("v2").join(name), vec![0; size]).unwrap();
+    }
+    let config = StoreConfig::new(Provider::Local, folder.path().to_str().unwrap(), "");
+    (Arc::new(config.open(&Signing::default()).unwrap()), folder)
+}
+
+#[tokio::test]
+async fn an_excerpt_gives_the_plan_of_the_whole_store() {
+    let is_full_in = |name: &SnapshotName, revisions: std::ops::Range<i64>| {
+        name.kind == SnapshotKind::Full && revisions.contains(&name.last_revision)
+    };
+    let stores = [
+        large_store(|_| false),
+        large_store(|name| is_full_in(name, 400..1300)),
+        large_store(|name| is_full_in(name, 0..1100)),
+        large_store(|name| is_full_in(name, 560..620) || [585, 1210].contains(&name.last_revision)),
+    ];
+    let time = |second| RestorePoint::Time(jiff::Timestamp::from_second(second).unwrap());
+    let points = [
+        RestorePoint::Latest,
+        RestorePoint::Revision(5),
+        RestorePoint::Revision(610),
+        RestorePoint::Revision(5000),
+        RestorePoint::Snapshot("Incr-00000777-00000777-777".to_owned()),
+        time(3),
+        time(600),
+        time(610),
+    ];
+    for ((store, _), point) in stores
+        .iter()
+        .flat_map(|store| points.iter().map(move |point| (store, point)))
+    {
+        for on_damage in [OnDamage::Detour, OnDamage::FallBack { min_revision: 0 }] {
+            let rules = Rules {
+                point: point.clone(),
+                on_damage,
+                ..Rules::default()
+            };
+            let whole = Backups::of_listing(store, store.list().await.unwrap(), rules.clone());
+            let mut plans = Vec::new();
+            for mut backups in [whole.await.unwrap(), Backups::open(store, rules).await.unwrap()] {
+                let planned = backups.plan().await;
+                plans.push(
+                    planned
+                        .map(|plan| (plan.names(), plan.lost))
+                        .map_err(|refusal| refusal.to_string()),
+                );
+            }
+            assert_eq!(plans[0], plans[1], "{point:?}, {on_damage:?}");
+        }
+    }
 }

@@ -6,8 +6,10 @@ use std::time::Duration;
 use api::{
     etcd_version::{EtcdVersion, TESTED_RELEASES},
     quantity::from_bytes,
+    retention::Retention,
     v1alpha1::{ClientServiceConfig, EtcdSpec},
 };
+use user_input::limits::MAX_LISTED_OBJECTS;
 
 /// One sentence for each such setting.
 pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
@@ -63,6 +65,12 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
         warnings
             .push("spec.backup.etcdSnapshotTimeout should be at least 1s, or snapshots time out".to_owned());
     }
+    if let Some(objects) = kept_objects(spec).filter(|objects| *objects > MAX_LISTED_OBJECTS as u64) {
+        warnings.push(format!(
+            "spec.backup.deltaSnapshotRetentionPeriod keeps up to {objects} objects, and `list`, `explain` and copies fail \
+             with more than {MAX_LISTED_OBJECTS}: shorten it, or lengthen spec.backup.deltaSnapshotPeriod"
+        ));
+    }
     let service = spec.etcd.client_service.as_ref();
     if service.and_then(ClientServiceConfig::external_type).is_some() && spec.etcd.client_url_tls.is_none() {
         warnings.push(
@@ -77,6 +85,13 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
         );
     }
     warnings
+}
+
+/// The deltas and manifests in the window of an Etcd that is always written.
+fn kept_objects(spec: &EtcdSpec) -> Option<u64> {
+    let window = Retention::of(&spec.backup).ok()?.delta_retention?;
+    let period = spec.backup.delta_snapshot_period().ok()??;
+    Some(2 * (window.as_secs() / period.as_secs()))
 }
 
 /// A sentence if the tag of etcd's image names a later version than Druid's tests run with. Such a version may store its
@@ -123,6 +138,14 @@ mod tests {
             (
                 json!({"etcd": {"clientService": {"type": "NodePort"}}}),
                 Some("spec.etcd.clientService.type"),
+            ),
+            (
+                json!({"backup": {"deltaSnapshotPeriod": "1s", "deltaSnapshotRetentionPeriod": "168h"}}),
+                None,
+            ),
+            (
+                json!({"backup": {"deltaSnapshotPeriod": "1s", "deltaSnapshotRetentionPeriod": "240h"}}),
+                Some("spec.backup.deltaSnapshotRetentionPeriod"),
             ),
             (json!({"storageCapacity": "200Mi"}), Some("spec.storageCapacity")),
             (

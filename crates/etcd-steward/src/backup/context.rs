@@ -7,7 +7,8 @@ use bootstrap_decision::facts::recorded_lineage;
 use etcd_storage::auth::AuthState;
 use jiff::Timestamp;
 use snapstore::{
-    ErrorKind, SnapshotKind, SnapshotStore, lineage::Origin, manifest::SnapshotMetadata, retention::Rules,
+    ErrorKind, Listing, SnapshotKind, SnapshotStore, lineage::Origin, manifest::SnapshotMetadata,
+    retention::Rules,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, info};
@@ -15,8 +16,8 @@ use tracing::{debug, info};
 use super::{
     deduplicator::EventDeduplicator,
     findings::{
-        claims::PrefixClaims, manifests::SharedManifests, plausible_fulls::PlausibleFulls,
-        verified::VerifiedSnapshots,
+        claims::PrefixClaims, listings::SharedListing, manifests::SharedManifests,
+        plausible_fulls::PlausibleFulls, verified::VerifiedSnapshots,
     },
     settings::BackupSettings,
 };
@@ -62,6 +63,7 @@ pub(super) struct BackupContext {
     pub(super) metrics: Metrics,
     pub(super) verified: VerifiedSnapshots,
     pub(super) claims: PrefixClaims,
+    pub(super) listing: SharedListing,
     pub(super) manifests: SharedManifests,
     pub(super) plausible_fulls: PlausibleFulls,
     /// The failures and warnings that were already logged and published as Events.
@@ -82,6 +84,7 @@ impl BackupContext {
             metrics: dependencies.metrics,
             verified: VerifiedSnapshots::default(),
             claims: PrefixClaims::default(),
+            listing: SharedListing::default(),
             manifests: SharedManifests::default(),
             plausible_fulls: PlausibleFulls::default(),
             reported: EventDeduplicator::default(),
@@ -108,6 +111,12 @@ impl BackupContext {
 
     pub(super) fn update_state(&self, change: impl FnOnce(&mut BackupState)) {
         self.state.send_modify(change);
+    }
+
+    /// A listing of the newest chains as they are now. Tasks that ask together share one.
+    pub(super) async fn current_listing(&self) -> snapstore::Result<Listing> {
+        let full = self.state.borrow().chain.full.clone();
+        self.listing.current(&self.store, full.as_ref()).await
     }
 
     /// Sets where requests for snapshots go; `None` refuses them.

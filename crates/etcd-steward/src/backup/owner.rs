@@ -23,6 +23,7 @@ use super::{
     context::{BackupContext, BackupDependencies},
     prefix, retention, secondary, secrets,
     snapshotter::{OfflineSnapshots, Snapshotter},
+    store_size,
     verification::{self, key_counts},
 };
 use crate::{
@@ -139,6 +140,7 @@ impl BackupOwner {
                 Err(error) => error,
             },
             never = Box::pin(retention::run(context, &fence)) => match never {},
+            never = Box::pin(store_size::run(context)) => match never {},
             never = Box::pin(auth::run(context)) => match never {},
             never = Box::pin(secrets::run(context)) => match never {},
             never = Box::pin(verification::run(context)) => match never {},

@@ -18,8 +18,8 @@ use super::{
 };
 use crate::backup_handle::BackupError;
 
-/// The store is listed at least this often.
-pub(super) const MAX_LISTING_INTERVAL: Duration = Duration::from_mins(1);
+/// The period that is assumed for another cluster's deltas if this one stores none.
+const ASSUMED_DELTA_PERIOD: Duration = Duration::from_mins(1);
 /// The words that messages use for the cluster of unattributed snapshots.
 pub(super) const UNATTRIBUTED_CLUSTER: &str = "an etcd cluster that its snapshots don't name";
 
@@ -142,7 +142,7 @@ impl PrefixClusters {
 }
 
 fn delta_period(settings: &BackupSettings) -> Duration {
-    settings.delta_period.unwrap_or(MAX_LISTING_INTERVAL)
+    settings.delta_period.unwrap_or(ASSUMED_DELTA_PERIOD)
 }
 
 /// Describes a cluster for messages to users.

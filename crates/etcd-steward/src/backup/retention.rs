@@ -5,6 +5,8 @@
 //!
 //! - A full snapshot lets older chains go only if it was read back intact, and its number of keys is plausible.
 //!   Otherwise a damaged or nearly empty snapshot could displace the last good one.
+//! - Whether something is due is decided from the listing that the tasks share, at no cost. What is deleted is decided from
+//!   a fresh one.
 //! - Each deletion checks the fence, so a former leader stops in the middle of a run.
 //!
 //! # Example
@@ -13,7 +15,7 @@
 //! 100 is retained until the snapshot at 200 has passed both checks. If that snapshot is damaged, the older chain stays
 //! until a later full snapshot passes.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{collections::HashSet, convert::Infallible, future::pending, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -21,9 +23,9 @@ use service::{backoff::jitter, error_chain};
 use snapstore::{
     Error, ManifestIndex, ObjectStore, SnapshotKind, StoredSnapshot,
     manifest::SignaturePolicy,
-    retention::{Action, Decision, RetentionSummary, Rule, collect, plan},
+    retention::{Action, Decision, RetentionSummary, Rule, Sweep, plan},
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use super::{
@@ -33,6 +35,8 @@ use super::{
 /// The first run comes at the latest after this time, because another member may lead before a whole period
 /// is over.
 const MAX_FIRST_DELAY: Duration = Duration::from_mins(5);
+/// A sweep also runs after this time, for what no listing shows: unfinished uploads, and locks that have ended.
+const MAX_PAUSE: Duration = Duration::from_hours(1);
 
 pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     let Some(period) = context.settings.retention_period else {
@@ -40,11 +44,14 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     };
     let (reported, mut locked) = (EventDeduplicator::default(), 0);
     let mut delay = period.min(MAX_FIRST_DELAY);
+    let mut last_sweep = None;
     loop {
         sleep(jitter(delay)).await;
         delay = period;
         let store = FencedStore::new(&context.store, fence);
-        let collected = delete_expired(context, &store).await;
+        let Some(collected) = delete_if_due(context, &store, &mut last_sweep).await.transpose() else {
+            continue;
+        };
         if let Ok(collected) = &collected {
             report_deleted(context, collected);
         }
@@ -64,24 +71,47 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     }
 }
 
-async fn delete_expired(context: &BackupContext, store: &dyn ObjectStore) -> Result<RetentionSummary, Error> {
-    let verified = context.verified.names();
+/// A sweep that had no failure.
+struct LastSweep {
+    at: Instant,
+    /// The keys of the objects for which it has run. They are in the shared listing until that is renewed, or for good if
+    /// their chain is only due because its deltas aren't listed.
+    due: HashSet<String>,
+}
+
+/// Returns `None` if nothing has become due since the last sweep.
+async fn delete_if_due(
+    context: &BackupContext,
+    objects: &dyn ObjectStore,
+    last: &mut Option<LastSweep>,
+) -> Result<Option<RetentionSummary>, Error> {
+    let (store, verified) = (&context.store, context.verified.names());
     let is_verified =
         |full: &StoredSnapshot| verified.contains(&full.name) && context.plausible_fulls.contains(&full.name);
-    let (listing, manifests) = context.manifests.list(&context.store).await?;
-    let now = Timestamp::now();
-    let decisions = plan(
-        &listing,
-        &manifests,
-        &context.retention_rules()?,
-        is_verified,
-        now,
-    );
-    let oldest = oldest_full_time(&decisions, &manifests, context.store.signatures());
+    let rules = context.retention_rules()?;
+    let listing = context.listing.last(store).await?.with_all_fulls();
+    let mut manifests = context.manifests.refreshed(store, &listing).await?;
+    let decisions = plan(&listing, &manifests, &rules, is_verified, Timestamp::now());
+    let oldest = oldest_full_time(&decisions, &manifests, store.signatures());
     context
         .status
         .update(|status| status.snapshots.oldest_full_time = oldest.map(Time));
-    Ok(collect(store, &decisions, now).await)
+
+    let due = decisions.iter().filter(|decision| decision.may_be_due());
+    let due: HashSet<_> = due.map(|decision| decision.object.key.clone()).collect();
+    let is_done = |last: &LastSweep| last.at.elapsed() < MAX_PAUSE && due.is_subset(&last.due);
+    if last.as_ref().is_some_and(is_done) {
+        return Ok(None);
+    }
+    *last = None;
+    let listing = context.listing.fresh(store).await?;
+    let sweep = Sweep::new(store, &rules);
+    let summary = Box::pin(sweep.run(listing, &mut manifests, is_verified, objects)).await?;
+    if summary.failed.is_empty() {
+        let at = Instant::now();
+        *last = Some(LastSweep { at, due });
+    }
+    Ok(Some(summary))
 }
 
 /// How far back the backups reach. Snapshots from before signatures were required may be kept, but no restore accepts

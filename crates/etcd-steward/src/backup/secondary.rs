@@ -132,6 +132,8 @@ struct SecondarySync {
     /// Full snapshots that were read back from the second store.
     verified: VerifiedSnapshots,
     compared: ComparisonCache,
+    /// The manifests in the first store. A copy needs all, and the other tasks forget those of old deltas.
+    originals: SharedManifests,
     /// The manifests in the second store. Other Etcds may store their snapshots there, too.
     manifests: SharedManifests,
     reported: EventDeduplicator,
@@ -158,7 +160,6 @@ impl SecondarySync {
             ..context.retention_rules().map_err(unlisted)?
         };
         let (listing, manifests) = self.manifests.list(&secondary.store).await.map_err(unlisted)?;
-        self.manifests.retain_listed(&listing);
         let base = self.verify_base(context, secondary, &listing).await?;
         let is_verified = |full: &StoredSnapshot| base == Some(&full.name);
         let decisions = plan(&listing, &manifests, &rules, is_verified, Timestamp::now());
@@ -209,7 +210,7 @@ impl SecondarySync {
     async fn copy(&self, context: &BackupContext, secondary: &SecondaryStore) -> Result<(), SyncFailure> {
         let chain = identity_of_copy(context);
         let uncopied = |error: Error| SyncFailure::new("copy to the second store", &error);
-        let (_, manifests) = context.manifests.list(&context.store).await.map_err(uncopied)?;
+        let (_, manifests) = self.originals.list(&context.store).await.map_err(uncopied)?;
         let options = CopyOptions {
             retention: Some((context.retention_rules().map_err(uncopied)?, Arc::new(manifests))),
             unverified: context.plausible_fulls.implausible(),

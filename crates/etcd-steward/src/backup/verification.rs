@@ -126,7 +126,7 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
 }
 
 async fn verify_newest_chain(context: &BackupContext) -> ChainVerdict {
-    let listing = match context.store.list().await {
+    let listing = match context.current_listing().await {
         Ok(listing) => listing,
         Err(error) => return ChainVerdict::Unknown(error_chain(&error)),
     };

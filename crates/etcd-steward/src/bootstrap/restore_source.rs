@@ -66,8 +66,8 @@ impl RestoreSource {
     /// check, because its Secret may be gone for good.
     pub(super) async fn check_differs_from(&self, own: &BackupSource) -> Result<(), SourceError> {
         if self.backups.point != RestorePoint::Latest
-            && let Some(newest) = own.store.list().await?.snapshots.pop()
-            && let Ok(listing) = self.backups.store.list().await
+            && let Some(newest) = own.store.list_newest().await?.snapshots.pop()
+            && let Ok(listing) = self.backups.store.list_newest().await
             && listing.snapshots.iter().any(|stored| stored.name == newest.name)
         {
             return Err(SourceError::SameAsOwn);
@@ -95,11 +95,11 @@ impl RestoreSource {
     /// reports a restore isn't replaced, and only a new pod would get a corrected `spec.restoreFrom`.
     async fn check(&self, context: &MemberContext) -> Result<(), SourceError> {
         let store = &self.backups.store;
-        let listing = store.list().await?;
+        let rules = rules::of_source(context, &self.backups);
+        let listing = store.list_excerpt(&rules.extent()).await?;
         if listing.is_empty() {
             return Err(self.file.clone().map_or(SourceError::Empty, SourceError::NoFile));
         }
-        let rules = rules::of_source(context, &self.backups);
         let plan = Backups::of_listing(store, listing, rules).await?.plan().await?;
         for passed_over in &plan.passed_over {
             if let PassedOver::OtherCluster(other) = passed_over {

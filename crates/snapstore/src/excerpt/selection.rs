@@ -72,9 +72,12 @@ impl Selection {
     /// `histories` are ranges of the ascending `fulls`.
     pub(super) fn new(fulls: &[&StoredSnapshot], histories: &[Range<usize>], extent: &Extent) -> Self {
         let by_revision = fulls.chunk_by(|a, b| a.name.last_revision == b.name.last_revision);
-        let newest: Vec<_> = by_revision.map(|same| same[same.len() - 1].name.clone()).collect();
+        let newest: Vec<_> = by_revision
+            .map(|same| same[same.len() - 1].name.clone())
+            .collect();
         let revisions: Vec<_> = newest.iter().map(|name| name.last_revision).collect();
-        let chain = |full: usize| revisions.partition_point(|revision| *revision < fulls[full].name.last_revision);
+        let chain =
+            |full: usize| revisions.partition_point(|revision| *revision < fulls[full].name.last_revision);
         let (mut windows, mut near, margin) = (Vec::new(), HashSet::new(), extent.margin);
         for history in histories {
             // The first full snapshot says since when the cluster can be restored.
@@ -82,7 +85,10 @@ impl Selection {
             // The full snapshot with which the chain of a point begins.
             let base = |point| history.clone().rfind(|full| is_before(&fulls[*full].name, point));
             for (from, to) in extent.periods.iter().chain([&(Point::Newest, Point::Newest)]) {
-                let (from, to) = (base(from).unwrap_or(history.start), base(to).unwrap_or(history.start));
+                let (from, to) = (
+                    base(from).unwrap_or(history.start),
+                    base(to).unwrap_or(history.start),
+                );
                 let around = &fulls[from.min(to).saturating_sub(margin)..fulls.len().min(to + margin + 1)];
                 near.extend(around.iter().map(|full| full.name.clone()));
                 windows.push(Window {
@@ -133,7 +139,10 @@ impl Selection {
 
     /// The paths of all deltas and their manifests, except those that can only be of omitted ones.
     pub(super) fn paths(&self) -> Paths {
-        let mut paths = DELTA_SECTIONS.map(starting_with).into_iter().fold(Paths::none(), Paths::with);
+        let mut paths = DELTA_SECTIONS
+            .map(starting_with)
+            .into_iter()
+            .fold(Paths::none(), Paths::with);
         for gap in self.omitted().into_iter().flat_map(paths_of) {
             paths = paths.without(&gap);
         }
@@ -154,7 +163,8 @@ impl Selection {
             let names = deltas.iter().map(|delta| &delta.name);
             names.filter(|name| !is_omitted(name.start_revision))
         };
-        let is_hidden = |start: i64| !is_omitted(start) && !paths.contains(&path_of(DELTA_SECTIONS[0], start));
+        let is_hidden =
+            |start: i64| !is_omitted(start) && !paths.contains(&path_of(DELTA_SECTIONS[0], start));
         if self.reach < i64::MAX && listed().any(|name| is_hidden(name.last_revision + 1)) {
             self.reach = self.reach.saturating_mul(GROWTH.into());
             return true;

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     chain::{self, Chain},
+    excerpt::Omitted,
     listing::StoredSnapshot,
     manifest_index::ManifestIndex,
 };
@@ -48,6 +49,7 @@ pub(super) struct Planner<'p> {
     pub(super) manifests: &'p ManifestIndex,
     /// What becomes of deltas that follow no full snapshot.
     pub(super) without_base: Disposition,
+    pub(super) omitted: &'p Omitted,
     pub(super) now: Timestamp,
 }
 
@@ -110,6 +112,10 @@ impl Planner<'_> {
             candidate.full = candidate.full.or_kept(protected);
         }
         self.keep_key_loss_evidence(&mut candidates);
+        // A full snapshot that stays for now may need evidence too.
+        if self.keep_unlisted(&mut candidates, protect) {
+            self.keep_key_loss_evidence(&mut candidates);
+        }
 
         let mut decisions = Vec::new();
         for candidate in &candidates {
@@ -220,6 +226,30 @@ impl Planner<'_> {
             previous = Some((at, keys));
             most_keys = most_keys.max(keys);
         }
+    }
+
+    /// Keeps each chain whole that has something due, but whose deltas an excerpt may leave out. One of them could be in
+    /// the window or locked, and would then need all before it. Returns whether there are such chains.
+    fn keep_unlisted(
+        &self,
+        candidates: &mut [Candidate<'_>],
+        protect: impl Fn(usize, &StoredSnapshot) -> Option<Disposition>,
+    ) -> bool {
+        let (mut next, mut has_kept) = (0, false);
+        for candidate in candidates.iter_mut().rev() {
+            let Some(base) = candidate.chain.base else {
+                continue;
+            };
+            let revision = base.name.last_revision;
+            let is_due = !(candidate.full.is_kept() && candidate.deltas.is_kept())
+                && protect(candidate.timeline, base).is_none();
+            if is_due && self.omitted.has_deltas_between(revision, next.max(revision + 1)) {
+                let kept = Disposition::keep(Rule::DeltasUnlisted, None);
+                (candidate.full, candidate.deltas, has_kept) = (kept, kept, true);
+            }
+            next = revision;
+        }
+        has_kept
     }
 
     /// Decides about each snapshot of a chain. A snapshot stays if any later one is kept or locked, since a restore of

@@ -45,36 +45,8 @@ pub async fn collect(
     now: Timestamp,
 ) -> RetentionSummary {
     let mut summary = RetentionSummary::default();
-    // Whether a later delta of the current chain is locked, or couldn't be deleted.
-    let mut is_needed = false;
-    for decision in decisions.iter().rev() {
-        let stays = match decision.action {
-            Action::Delete if !is_needed => !summary.delete(store, decision).await,
-            Action::Locked => {
-                summary.locked += 1;
-                true
-            }
-            Action::Delete | Action::Keep => false,
-        };
-        is_needed = match decision.name.map(|name| name.kind) {
-            Some(SnapshotKind::Delta) => is_needed || stays,
-            // In reverse order, a chain ends with its full snapshot.
-            Some(SnapshotKind::Full) | None => false,
-        };
-    }
-    let started_before = now.saturating_sub(LEFTOVER_AGE).unwrap_or(Timestamp::MIN);
-    match store.abort_stale_uploads(started_before).await {
-        Ok(uploads) => summary.uploads = uploads,
-        Err(error) if error.kind() == ErrorKind::Unsupported => {}
-        Err(error) => {
-            warn!(%error, "can't abort unfinished uploads");
-            summary.failed.push(DeletionFailure {
-                key: store.location().to_owned(),
-                name: None,
-                error,
-            });
-        }
-    }
+    summary.delete_due(store, decisions).await;
+    summary.abort_stale_uploads(store, now).await;
     summary
 }
 
@@ -87,6 +59,42 @@ async fn expire(store: &dyn ObjectStore, object: &Object) -> Result<(), Error> {
 }
 
 impl RetentionSummary {
+    pub(super) async fn delete_due(&mut self, store: &dyn ObjectStore, decisions: &[Decision<'_>]) {
+        // Whether a later delta of the current chain is locked, or couldn't be deleted.
+        let mut is_needed = false;
+        for decision in decisions.iter().rev() {
+            let stays = match decision.action {
+                Action::Delete if !is_needed => !self.delete(store, decision).await,
+                Action::Locked => {
+                    self.locked += 1;
+                    true
+                }
+                Action::Delete | Action::Keep => false,
+            };
+            is_needed = match decision.name.map(|name| name.kind) {
+                Some(SnapshotKind::Delta) => is_needed || stays,
+                // In reverse order, a chain ends with its full snapshot.
+                Some(SnapshotKind::Full) | None => false,
+            };
+        }
+    }
+
+    async fn abort_stale_uploads(&mut self, store: &dyn ObjectStore, now: Timestamp) {
+        let started_before = now.saturating_sub(LEFTOVER_AGE).unwrap_or(Timestamp::MIN);
+        match store.abort_stale_uploads(started_before).await {
+            Ok(uploads) => self.uploads = uploads,
+            Err(error) if error.kind() == ErrorKind::Unsupported => {}
+            Err(error) => {
+                warn!(%error, "can't abort unfinished uploads");
+                self.failed.push(DeletionFailure {
+                    key: store.location().to_owned(),
+                    name: None,
+                    error,
+                });
+            }
+        }
+    }
+
     /// Deletes an object and then its manifest, and counts the result. Returns whether the object was deleted.
     async fn delete(&mut self, store: &dyn ObjectStore, decision: &Decision<'_>) -> bool {
         let Decision {

@@ -30,6 +30,13 @@ pub struct Decision<'a> {
     pub until: Option<Timestamp>,
 }
 
+impl Decision<'_> {
+    /// Whether a [`Sweep`](super::Sweep) may delete the object, or deltas of its chain.
+    pub fn may_be_due(&self) -> bool {
+        self.action == Action::Delete || self.rule == Rule::DeltasUnlisted
+    }
+}
+
 /// A [`Decision`] that isn't attached to an object yet, so that it can apply to several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Disposition {

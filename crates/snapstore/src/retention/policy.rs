@@ -43,6 +43,14 @@ pub enum KeepFulls {
 }
 
 impl Policy {
+    /// For how much of a history of this `age` the deltas are kept.
+    pub fn delta_reach(&self, age: Duration) -> Duration {
+        match self.fulls {
+            KeepFulls::All => age,
+            KeepFulls::LimitBased | KeepFulls::Exponential => age.min(self.window()),
+        }
+    }
+
     /// How long a chain stays after the next full snapshot has superseded it.
     ///
     /// Times in names are rounded down to seconds, so a restore to the second of that full snapshot still needs the

@@ -25,6 +25,8 @@ pub enum Rule {
     ExplainsFewerKeys,
     WithinDeltaRetention,
     NeededByLater,
+    /// Only in the plan of an excerpt.
+    DeltasUnlisted,
     AfterUnknownFull,
     UploadInProgress,
     NotUnderstood,
@@ -57,6 +59,7 @@ impl fmt::Display for Rule {
             Self::WithinLimit => "within the number of full snapshots to keep",
             Self::WithinDeltaRetention => "needed to restore any time within the delta retention",
             Self::NeededByLater => "a later delta that stays needs it",
+            Self::DeltasUnlisted => "stays until the deltas of its chain are listed",
             Self::AfterUnknownFull => "may follow a full snapshot whose name is not understood",
             Self::UploadInProgress => "may belong to an upload in progress",
             Self::NotUnderstood => "not a known snapshot name",

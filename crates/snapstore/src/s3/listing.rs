@@ -28,7 +28,10 @@ impl Client {
         action: &str,
     ) -> Result<Vec<(Object, bool)>> {
         let versions = if versioned {
-            if_permitted(self.readable_versions(prefix, keys, action).await, WITHOUT_VERSIONS)?
+            if_permitted(
+                self.readable_versions(prefix, keys, action).await,
+                WITHOUT_VERSIONS,
+            )?
         } else {
             None
         };
@@ -50,7 +53,12 @@ impl Client {
     }
 
     /// Lists the versions. Fails if that brings back deleted objects which the credentials may not read.
-    async fn readable_versions(&self, prefix: &str, keys: &Paths, action: &str) -> Result<(Vec<Object>, BTreeSet<String>)> {
+    async fn readable_versions(
+        &self,
+        prefix: &str,
+        keys: &Paths,
+        action: &str,
+    ) -> Result<(Vec<Object>, BTreeSet<String>)> {
         let (objects, deleted) = self.list_versions(prefix, keys, action).await?;
         // Only an object that is readable without its version shows that the right to versions is what lacks. If
         // all are deleted, they stay listed: the store isn't empty.
@@ -74,7 +82,7 @@ impl Client {
         while let Some(Start { token, after }) = start {
             let mut query = vec![("list-type", "2"), ("prefix", prefix)];
             let after = after.as_deref().map(|key| ("start-after", key));
-            query.extend(after.or(token.as_deref().map(|token| ("continuation-token", token))));
+            query.extend(after.or_else(|| token.as_deref().map(|token| ("continuation-token", token))));
             let page = self.fetch(Request::query(query), action).await?;
             let page: xml::ListObjects = xml::parse(&page, action)?;
             pages.check(page.contents.iter().map(|contents| contents.key.as_str()))?;

@@ -1,12 +1,13 @@
 //! What every store must do. Each function gets a store with an empty prefix.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path};
 
 use bytes::Bytes;
-use futures::TryStreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use snapstore::{
-    Body, Compression, ErrorKind, Object, Provider, SnapshotName, SnapshotStore, StoreConfig, StoredSnapshot,
+    Body, Compression, ErrorKind, Extent, Object, Point, Provider, SnapshotName, SnapshotStore, StoreConfig,
+    StoredSnapshot,
 };
 
 /// A full snapshot's name, `age` seconds before a fixed moment.
@@ -73,6 +74,29 @@ pub(crate) async fn lists_and_reads_what_was_put(store: &SnapshotStore) {
         assert_eq!(snapshot.object.size, size as u64 * 1000);
         assert_eq!(read(store, &snapshot.object).await, content(size * 1000));
     }
+}
+
+/// The store has more than a page, and the deltas of the oldest chains sort among those of the newest.
+pub(crate) async fn lists_excerpts(store: &SnapshotStore) {
+    let first = 99_999_500;
+    let fulls = (0..1100).step_by(100).map(|at| full(first + at, 2000 - at));
+    let deltas = (1..=1100).map(|at| delta(first + at, first + at, 2000 - at));
+    let names: BTreeSet<_> = fulls.chain(deltas).collect();
+    stream::iter(&names)
+        .for_each_concurrent(16, |name| async { drop(put(store, name, content(40)).await) })
+        .await;
+    let extent = Extent::around([Point::Revision(first + 350)]);
+    let listed = store
+        .list_excerpt(&extent)
+        .await
+        .unwrap()
+        .with_all_fulls()
+        .snapshots;
+    let is_wanted = |name: &&SnapshotName| {
+        name.start_revision == 0 || matches!(name.start_revision - first, 201..=500 | 901..)
+    };
+    let listed: Vec<_> = listed.iter().map(|stored| &stored.name).collect();
+    assert_eq!(listed, names.iter().filter(is_wanted).collect::<Vec<_>>());
 }
 
 pub(crate) async fn never_overwrites(store: &SnapshotStore) {

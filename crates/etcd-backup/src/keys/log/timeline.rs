@@ -23,7 +23,7 @@ use etcd_storage::{
     object::{Object, RestoreTarget},
 };
 use jiff::{SignedDuration, Timestamp};
-use snapstore::{SnapshotKind, StoredSnapshot, lineage::Origin};
+use snapstore::{Extent, Point, SnapshotKind, StoredSnapshot, lineage::Origin};
 
 use super::Note;
 use crate::{
@@ -46,6 +46,19 @@ pub struct Span {
 }
 
 impl Span {
+    /// The part of a store that has the changes.
+    pub(super) fn extent(self) -> Extent {
+        let point = |bound, open| match bound {
+            RestoreTarget::Latest => open,
+            RestoreTarget::Revision(revision) => Point::Revision(revision),
+            RestoreTarget::Time(time) => Point::Time(time),
+        };
+        Extent {
+            periods: vec![(point(self.since, Point::Oldest), point(self.until, Point::Newest))],
+            ..Extent::default()
+        }
+    }
+
     /// Whether a change may lie within the span, as far as its times tell.
     pub(super) fn may_have(self, entry: &LogEntry) -> bool {
         let Some(latest) = entry.time() else {

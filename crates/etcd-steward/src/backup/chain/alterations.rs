@@ -41,6 +41,15 @@ impl Alterations {
         Ok(())
     }
 
+    /// Whether the last listing has shown a difference that the next one has to confirm.
+    pub(in crate::backup) fn is_unconfirmed(&self) -> bool {
+        self.without_end > 0
+            || self
+                .by_snapshot
+                .values()
+                .any(|count| *count < LISTINGS_TO_CONFIRM)
+    }
+
     fn check_ends(&mut self, chain: &NewestChain, listed: &ListedSnapshots<'_>) -> Result<(), BackupError> {
         let mut ends = chain.full.iter().chain(chain.deltas.last());
         let Some(missing) = ends.find(|end| listed.get(&end.name).is_none_or(|stored| stored.excluded))

@@ -58,7 +58,7 @@ pub(in crate::backup) async fn is_missing(
     if !is_not_found(context, full).await {
         return Ok(false);
     }
-    let listed = Box::pin(context.store.list()).await;
+    let listed = Box::pin(context.store.list_newest()).await;
     listed.map_err(|source| context.store_error(source))?;
     Ok(is_not_found(context, full).await)
 }
@@ -70,7 +70,7 @@ pub(in crate::backup) async fn lists_usable_full(
     context: &BackupContext,
     unattributed: &[SnapshotName],
 ) -> Result<bool, snapstore::Error> {
-    let mut fulls = context.store.list().await?.snapshots;
+    let mut fulls = context.store.list_newest().await?.snapshots;
     fulls.retain(|stored| stored.name.kind == SnapshotKind::Full);
     context.manifests.look_up(&context.store, &fulls).await?;
     let own = context.cluster_id();

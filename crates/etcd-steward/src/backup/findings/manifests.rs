@@ -22,13 +22,24 @@ impl SharedManifests {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lists the store, and returns the listing with a refreshed index that no other task changes.
+    /// Returns a [refreshed](ManifestIndex::refresh) index that no other task changes.
+    pub(in crate::backup) async fn refreshed(
+        &self,
+        store: &SnapshotStore,
+        listing: &Listing,
+    ) -> Result<ManifestIndex> {
+        let mut copy = self.index().clone();
+        let result = copy.refresh(store, listing).await;
+        self.index().merge(&copy);
+        result.map(|()| copy)
+    }
+
+    /// Lists the whole store, and returns the listing with a refreshed index.
     pub(in crate::backup) async fn list(&self, store: &SnapshotStore) -> Result<(Listing, ManifestIndex)> {
         let listing = store.list().await?;
-        let mut copy = self.index().clone();
-        let result = copy.refresh(store, &listing).await;
-        self.index().merge(&copy);
-        result.map(|()| (listing, copy))
+        self.retain_listed(&listing);
+        let manifests = self.refreshed(store, &listing).await?;
+        Ok((listing, manifests))
     }
 
     /// See [`ManifestIndex::look_up`].

@@ -13,7 +13,7 @@ use tokio::{
 };
 use tracing::{debug, info};
 
-use super::{MAX_LISTING_INTERVAL, PrefixClusters, UNATTRIBUTED_CLUSTER, describe};
+use super::{PrefixClusters, UNATTRIBUTED_CLUSTER, describe};
 use crate::{
     backup::{
         chain::{alterations::Alterations, external_snapshots::ExternalSnapshots},
@@ -27,8 +27,11 @@ use crate::{
 const PREFIX_SHARED: &str = "PrefixShared";
 /// How long the watch waits for a full snapshot that it has requested. The upload goes on after the timeout.
 const FULL_SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(1);
-/// A page of a listing has 1000 objects, and each snapshot has a manifest.
-const SNAPSHOTS_PER_PAGE: usize = 500;
+/// The watch makes one request in the time of so many deltas, so that it costs a tenth of their uploads.
+const DELTAS_PER_REQUEST: u32 = 5;
+/// A longer period of deltas doesn't slow the watch down.
+const MAX_PERIOD: Duration = Duration::from_secs(20);
+const MAX_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Runs until the backup owner has to start again, and returns the cause. Newer full snapshots of this cluster that
 /// something else has stored are sent to `found`.
@@ -36,7 +39,7 @@ pub(in crate::backup) async fn run(
     context: &BackupContext,
     found: mpsc::Sender<StoredSnapshot>,
 ) -> BackupError {
-    let period = context.settings.delta_period.unwrap_or(MAX_LISTING_INTERVAL);
+    let period = context.settings.delta_period.unwrap_or(MAX_PERIOD);
     let mut watch = PrefixWatch::default();
     loop {
         match watch.check(context, &found).await {
@@ -44,21 +47,26 @@ pub(in crate::backup) async fn run(
             Err(error @ (BackupError::PrefixInUse { .. } | BackupError::SnapshotMissing(_))) => return error,
             Err(error) => debug!(%error, "the prefix can't be checked"),
         }
-        sleep(listing_interval(period, watch.listed)).await;
+        // A loss that one listing has shown is confirmed soon.
+        if watch.alterations.is_unconfirmed() {
+            sleep(period.min(MAX_PERIOD)).await;
+        } else {
+            sleep(listing_interval(period, watch.requests)).await;
+        }
     }
 }
 
-/// The time between two listings: one delta period for each page of the listing, up to [`MAX_LISTING_INTERVAL`]. Stores
-/// charge by the page, and a day of deltas fills many.
-fn listing_interval(period: Duration, snapshots: usize) -> Duration {
-    let pages = u32::try_from(snapshots / SNAPSHOTS_PER_PAGE + 1).unwrap_or(u32::MAX);
-    period.saturating_mul(pages).min(MAX_LISTING_INTERVAL)
+/// The time between two listings, each of which takes so many `requests`.
+fn listing_interval(period: Duration, requests: usize) -> Duration {
+    let requests = u32::try_from(requests.max(1)).unwrap_or(u32::MAX);
+    let per_request = period.min(MAX_PERIOD) * DELTAS_PER_REQUEST;
+    per_request.saturating_mul(requests).min(MAX_INTERVAL)
 }
 
 #[derive(Default)]
 struct PrefixWatch {
-    /// The number of snapshots in the last listing.
-    listed: usize,
+    /// What the last listing has cost.
+    requests: usize,
     /// Deltas that were there at the start, or that were checked. `None` before the first listing.
     seen_deltas: Option<HashSet<SnapshotName>>,
     alterations: Alterations,
@@ -74,8 +82,8 @@ impl PrefixWatch {
         // The chain is read before the listing, so that it has no snapshot that was stored after the listing.
         let chain = context.state().chain;
         let store_error = |source| context.store_error(source);
-        let listing = context.store.list().await.map_err(store_error)?;
-        self.listed = listing.snapshots.len();
+        let listing = context.listing.fresh(&context.store).await.map_err(store_error)?;
+        self.requests = listing.requests();
         self.alterations.check(&chain, &listing, &context.verified)?;
         if let Some(origin) = context.origin() {
             // The manifests of the owner's chain needn't be read. But a restored cluster starts with the chain of its
@@ -174,12 +182,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_store_is_listed_less_often_but_once_a_minute() {
-        for (period, snapshots, interval) in [(20, 0, 20), (20, 700, 40), (20, 4320, 60), (300, 0, 60)] {
-            assert_eq!(
-                listing_interval(Duration::from_secs(period), snapshots).as_secs(),
-                interval
-            );
-        }
+    fn a_listing_that_costs_more_comes_less_often() {
+        let interval = |period, requests| listing_interval(Duration::from_secs(period), requests).as_secs();
+        assert_eq!(interval(20, 1), 100);
+        assert_eq!(interval(20, 5), 500);
+        assert_eq!(interval(20, 9), 600);
+        assert_eq!(interval(1, 20), 100);
+        assert_eq!(interval(300, 1), 100);
     }
 }

@@ -153,7 +153,7 @@ impl OfflineSnapshots {
         let context = &self.context;
         let listing = context
             .store
-            .list()
+            .list_newest()
             .await
             .map_err(|error| context.store_error(error))?;
         let clusters = PrefixClusters::read(context, &listing).await?;

@@ -62,7 +62,7 @@ impl OwnChain {
     /// Finds the chain to continue for a cluster at revision `current`. Fails if the prefix is another
     /// cluster's, or if the store is ahead of the cluster.
     pub(super) async fn read(context: &BackupContext, current: i64) -> Result<Self, BackupError> {
-        let listing = context.store.list().await;
+        let listing = context.store.list_newest().await;
         let listing = listing.map_err(|source| context.store_error(source))?;
         let newest = NewestChain::new(&listing);
         let clusters = PrefixClusters::read(context, &listing).await?;

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use etcd_backup::snapshot::{ManifestError, check_manifest};
-use snapstore::{Digest, Error, ErrorKind, SnapshotKind, SnapshotName, SnapshotStore, StoredSnapshot};
+use snapstore::{
+    Digest, Error, ErrorKind, Extent, Point, SnapshotKind, SnapshotName, SnapshotStore, StoredSnapshot,
+};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -101,7 +103,8 @@ pub(super) async fn find_existing(
     sent: &Digest,
     refusal: Error,
 ) -> Result<StoredSnapshot, Error> {
-    let listing = store.list().await?;
+    let extent = Extent::around([Point::Snapshot(name.clone())]);
+    let listing = store.list_excerpt(&extent).await?;
     let found = listing.snapshots.into_iter().find(|stored| stored.name == *name);
     let encrypts = store.encryption().is_on();
     let Some(found) = found.filter(|found| encrypts || found.object.size == sent.size) else {

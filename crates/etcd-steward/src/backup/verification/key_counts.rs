@@ -25,7 +25,7 @@ use api::{
 };
 use etcd_backup::key_counts::{CountedFull, KeyCountReader, KeyCountVerdict, KeyLoss};
 use jiff::{SignedDuration, Timestamp};
-use snapstore::{SnapshotName, retention::own_snapshots};
+use snapstore::SnapshotName;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
@@ -67,14 +67,10 @@ pub(in crate::backup) async fn run(context: &BackupContext) -> Infallible {
 /// Compares the key counts of the full snapshots, reports the result, and returns the time until the next
 /// comparison.
 async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapstore::Result<Duration> {
-    let (listing, manifests) = context.manifests.list(&context.store).await?;
-    let listing = own_snapshots(
-        &listing,
-        &manifests,
-        &context.retention_rules()?,
-        Timestamp::now(),
-    );
-    let compared = match reader.compare(&context.store, listing).await {
+    let listing = context.current_listing().await?.with_all_fulls();
+    let manifests = context.manifests.refreshed(&context.store, &listing).await?;
+    let rules = context.retention_rules()?;
+    let compared = match reader.compare(&context.store, &listing, &manifests, &rules).await {
         Err(error) if error.kind().needs_setting() => {
             let message = format!("old backups aren't deleted, because their keys can't be counted: {error}");
             report(context, ConditionStatus::Unknown, error.reason(), &message).await;

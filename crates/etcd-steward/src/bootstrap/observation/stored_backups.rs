@@ -17,7 +17,7 @@ pub(super) async fn exist(source: Option<&BackupSource>) -> Result<bool, String>
     let Some(source) = source else { return Ok(false) };
     let listing = source
         .store
-        .list()
+        .list_newest()
         .await
         .map_err(|error| describe(source, &error))?;
     Ok(!listing.is_empty())

@@ -1,0 +1,149 @@
+//! Compares excerpts, and what retention does with them, with whole listings.
+
+use std::{collections::BTreeSet, fs};
+
+use etcd_storage::compression::Compression;
+use jiff::SignedDuration;
+use proptest::prelude::*;
+use tempfile::TempDir;
+
+use super::*;
+use crate::{
+    ManifestIndex, Provider, StoreConfig, chain,
+    retention::{KeepFulls, Policy, Rules, Sweep, collect, plan},
+};
+
+const HOUR: SignedDuration = SignedDuration::from_hours(1);
+
+/// A chain: its deltas, the revisions of each, whether the last one spans the next full snapshot, and whether a restore follows.
+type Shape = (usize, i64, bool, bool);
+
+fn shapes() -> impl Strategy<Value = Vec<Shape>> {
+    let revisions = prop_oneof![1..9_i64, Just(3_000_000), Just(40_000_000)];
+    let shape = (
+        0..4_usize,
+        revisions,
+        any::<bool>(),
+        proptest::bool::weighted(0.05),
+    );
+    proptest::collection::vec(shape, 1..30)
+}
+
+/// The snapshots of a chain an hour, of which the last has begun half an hour ago.
+fn history(shapes: &[Shape]) -> Vec<SnapshotName> {
+    let mut time = Timestamp::now() - HOUR * i32::try_from(shapes.len()).unwrap() + HOUR / 2;
+    let (mut names, mut full, mut stored) = (Vec::new(), 1, 1);
+    for &(deltas, revisions, spans, is_restored) in shapes {
+        names.push(SnapshotName::full(full, time, Compression::None));
+        for minute in (1..).take(deltas) {
+            let at = time + SignedDuration::from_mins(minute);
+            names.push(SnapshotName::delta(
+                stored + 1,
+                full + revisions,
+                at,
+                Compression::None,
+            ));
+            full += revisions;
+            stored = full;
+        }
+        full += i64::from(spans);
+        if is_restored {
+            full += MIN_REVISION_BUMP;
+            stored = full;
+        }
+        time += HOUR;
+    }
+    names
+}
+
+/// A store that is listed in excerpts however small it is.
+fn store(names: &[SnapshotName]) -> (SnapshotStore, TempDir) {
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("v2")).unwrap();
+    for name in names {
+        fs::write(folder.path().join(format!("v2/{name}")), [0; 64]).unwrap();
+    }
+    let config = StoreConfig::new(Provider::Local, folder.path().to_str().unwrap(), "");
+    let store = config.open_without_manifests().unwrap();
+    lock(&store.excerpts).is_large = true;
+    (store, folder)
+}
+
+fn names(listing: &Listing) -> BTreeSet<SnapshotName> {
+    listing
+        .snapshots
+        .iter()
+        .map(|stored| stored.name.clone())
+        .collect()
+}
+
+fn block_on<T>(work: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.unwrap().block_on(work)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
+    #[test]
+    fn an_excerpt_has_whole_chains_and_says_what_it_lacks(shapes in shapes(), wanted in any::<prop::sample::Index>()) {
+        let history = history(&shapes);
+        let (store, _folder) = store(&history);
+        let wanted = wanted.get(&history);
+        let whole = block_on(store.list()).unwrap();
+        let excerpt = block_on(store.list_excerpt(&Extent::around([Point::Snapshot(wanted.clone())]))).unwrap();
+        let listed = names(&excerpt);
+        let (chains, _) = chain::group(&whole.snapshots, |_| true);
+        let has_wanted = |chain: &&chain::Chain<'_>| chain.snapshots().any(|stored| stored.name == *wanted);
+        for stored in chains.iter().filter(has_wanted).chain(chains.last()).flat_map(chain::Chain::snapshots) {
+            prop_assert!(listed.contains(&stored.name), "{} is missing", stored.name);
+        }
+        for name in names(&whole).difference(&listed) {
+            let from = if name.kind == SnapshotKind::Full { name.last_revision } else { name.start_revision };
+            prop_assert!(excerpt.omitted.may_have(from, from), "{name} seems absent");
+        }
+    }
+
+    #[test]
+    fn a_sweep_deletes_what_the_plan_of_the_whole_store_does(
+        shapes in shapes(), is_exponential in any::<bool>(), limit in 1..9_u32, hours in 0..20_u64, batch in 0..20_usize,
+    ) {
+        let rules = Rules {
+            policy: Policy {
+                fulls: if is_exponential { KeepFulls::Exponential } else { KeepFulls::LimitBased },
+                max_backups: Some(limit),
+                delta_retention: Some(Duration::from_hours(hours)),
+            },
+            ..Rules::default()
+        };
+        let history = history(&shapes);
+        let ((planned, _one), (swept, _other)) = (store(&history), store(&history));
+        let (expected, found) = block_on(async {
+            let (mut manifests, mut sweep) = (ManifestIndex::default(), Sweep::new(&swept, &rules));
+            sweep.batch = batch;
+            let whole = planned.list().await?;
+            let decisions = plan(&whole, &manifests, &rules, |_| true, Timestamp::now());
+            collect(planned.objects(), &decisions, Timestamp::now()).await;
+            sweep.run(swept.list_newest().await?, &mut manifests, |_| true, swept.objects()).await?;
+            Ok::<_, crate::Error>((names(&planned.list().await?), names(&swept.list().await?)))
+        }).unwrap();
+        prop_assert_eq!(found, expected);
+    }
+}
+
+#[tokio::test]
+async fn the_newest_chains_are_as_many_after_a_year_as_after_a_day() {
+    let mut sizes = Vec::new();
+    for chains in [24, 365] {
+        let (store, _folder) = store(&history(&vec![(3, 5, true, false); chains]));
+        sizes.push(store.list_newest().await.unwrap().snapshots.len());
+    }
+    assert_eq!(sizes, [9, 9]);
+}
+
+#[tokio::test]
+async fn a_store_that_fits_on_a_page_is_listed_whole() {
+    let (store, _folder) = store(&history(&[(3, 5, true, false); 24]));
+    lock(&store.excerpts).is_large = false;
+    assert_eq!(store.list_newest().await.unwrap(), store.list().await.unwrap());
+}
