@@ -337,6 +337,25 @@ tests:
     - {labels: '{alertname="DruidCrdIncomplete"}', value: 1}
     - {labels: '{alertname="EtcdDruidRuns"}', value: 1}
 
+- name: a halted update alerts, whatever the replica on standby says
+  interval: 1m
+  input_series:
+  - series: etcddruid_update_halted{job="druid/druid-controllers", namespace="druid", pod="a"}
+    values: 0 0 0 1 1 1 1 0 0
+  - series: etcddruid_update_halted{job="druid/druid-controllers", namespace="druid", pod="b"}
+    values: 0+0x8
+  promql_expr_test:
+  - expr: &halted 'count by (alertname) (ALERTS{alertstate="firing", alertname="DruidUpdateHalted"})'
+    eval_time: 2m
+    exp_samples: []
+  - expr: *halted
+    eval_time: 5m
+    exp_samples:
+    - {labels: '{alertname="DruidUpdateHalted"}', value: 1}
+  - expr: *halted
+    eval_time: 8m
+    exp_samples: []
+
 - name: one controller only stands by, and one runs only in another installation
   interval: 1m
   input_series:

@@ -95,8 +95,8 @@ tests:
   - {series: 'etcddruid_etcd_update_state{namespace="ns", etcd="a", state="Failed"}', values: 1}
   - {series: 'etcddruid_etcd_update_state{namespace="ns", etcd="b", state="Halted"}', values: 1}
   - {series: 'etcddruid_etcd_update_state{namespace="ns", etcd="c", state="Halted"}', values: 1}
-  - {series: 'druid_update_halted{pod="active"}', values: 1}
-  - {series: 'druid_update_halted{pod="standby"}', values: 0}
+  - {series: 'etcddruid_update_halted{pod="active"}', values: 1}
+  - {series: 'etcddruid_update_halted{pod="standby"}', values: 0}
   promql_expr_test:
   - expr: sum by (title, state) (panel{title=~"Progress of the update|Update of Druid"})
     eval_time: 0m

@@ -44,6 +44,9 @@ keys! {
     /// The operator that is to run the cluster: `druid` or `etcd-druid`.
     OPERATOR_LABEL = "druid.gardener.cloud/operator",
         on "Etcd", by [User, Druidctl, EtcdController], for [Controllers];
+    /// With `true`, the Etcd takes an update of Druid first, at once if it has no maintenance window. The others wait for it.
+    UPDATE_FIRST = "druid.gardener.cloud/update-first",
+        on "Etcd", by [User], for [EtcdController];
     /// The members stop, or have stopped. No pod has this label, so a Service that selects it leads clients to no member.
     HIBERNATED = "druid.gardener.cloud/hibernated",
         on "selector of the client Service; under Gardener, the Service", by [EtcdController], for [EtcdController, Kubernetes];

@@ -208,6 +208,9 @@ pub fn issued_user_secret(user: &str) -> String {
 /// certificates.
 pub const DRUID_CA_SECRET: &str = "druid-ca";
 
+/// The ConfigMap in the controllers' namespace that halts an update of Druid.
+pub const UPDATE_HALT: &str = "druid-update-halt";
+
 /// The controllers that call stewards.
 pub const STEWARD_CALLERS: [&str; 3] = ["compaction-controller", "etcd-controller", "opstask-controller"];
 

@@ -24,7 +24,8 @@ pub struct Config {
     /// Reconciles every change of a spec at once. If off, the annotation `druid.gardener.cloud/operation:
     /// reconcile` requests it.
     pub auto_reconcile: bool,
-    /// How many clusters may have their pods replaced at the same time. Broken pods don't count.
+    /// How many clusters may have their pods replaced at the same time, and how many may be on trial with an update of Druid.
+    /// Broken pods don't count.
     pub max_concurrent_rollouts: usize,
     /// Which Etcds get times of their own for the schedules that they don't name: `new`, `all` or `none`. With `new`, existing Etcds
     /// keep their times. Stewards restart if their time changes, but no etcd does.

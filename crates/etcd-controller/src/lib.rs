@@ -34,7 +34,7 @@ use crate::{
     },
     controller::EtcdController,
     execute::Executor,
-    objects::read::watches::watches,
+    objects::{read::watches::watches, update_halt},
     side_controllers::{
         EtcdRef, backup_secrets, copy_grants, queue,
         secret_checks::{self, SecretChecks},
@@ -69,9 +69,14 @@ pub async fn run_with(
     let druid_ca = DruidCa::load_or_create(context.client.clone(), &context.namespace).await?;
     let (controller, caches) = watches(&context);
     let (driver, wakeups) = queue();
+    let (halt, update) = (caches.update_halt.clone(), update_halt::update_id(&config.images));
+    halt.read(&context, &update).await?;
     let controller = controller
+        .reconcile_all_on(halt.changes())
         .reconcile_all_on(druid_ca.changes())
         .reconcile_on(wakeups.into_stream());
+    let gauge = update_halt::gauge(&context.metrics.registry);
+    background.spawn(halt.follow(context.clone(), update, gauge));
     let rotation = CaReplacement {
         druid_ca: druid_ca.clone(),
         caches: caches.clone(),

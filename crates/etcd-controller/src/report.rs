@@ -12,7 +12,8 @@ use api::{
     crd::foreign::scale_selector,
     etcd_version::MemberVersions,
     labels::annotation::OPERATION_RECONCILE,
-    v1alpha1::{Condition, Etcd, EtcdMember},
+    names::UPDATE_HALT,
+    v1alpha1::{Condition, Etcd, EtcdMember, LastOperation},
 };
 use jiff::Timestamp;
 use k8s_openapi::{api::apps::v1::StatefulSet, apimachinery::pkg::apis::meta::v1::Time};
@@ -28,6 +29,7 @@ use self::{
 };
 use crate::{
     certificates::{Certificates, metrics::CertificateMetrics},
+    config::Images,
     execute::{
         Executed,
         apply::Changes,
@@ -44,7 +46,7 @@ use crate::{
         setup::all_pods_have_template,
     },
     observe::{Observed, ReconcileMode, takeover::pinned_image},
-    target::pod_defaults::recorded_defaults,
+    target::{images::default_images, pod_defaults::recorded_defaults},
     validate::{
         policy,
         tls::{condition, renewal::reread_after},
@@ -103,6 +105,7 @@ pub(crate) async fn report(
             let (set, config) = (ctx.caches.stateful_set(etcd)?, ctx.caches.applied_config(etcd));
             stage::description(etcd, &set, config.as_ref(), has_new_spec)
         };
+        diagnosis.halt = halt(ctx, etcd);
         diagnosis.delay = diagnosis.delay.or_else(of_rollout);
         diagnosis.faults.extend(done.rollout.fault.clone());
         let outcome = outcome(ctx, seen, &done, &diagnosis);
@@ -134,6 +137,17 @@ pub(crate) async fn report(
         seen.takeover.recheck_after(),
     ];
     no_later_than(delay.await, limits.into_iter().flatten().min()).map(Action::requeue)
+}
+
+/// Describes the halt of an update, if the Etcd lacks that update. Only the ConfigMap names the Etcd on which it has failed,
+/// which may be another tenant's.
+fn halt(ctx: StepContext<'_>, etcd: &Etcd) -> Option<String> {
+    let pulled =
+        |images: &Images| [&images.steward, &images.etcd].map(|image| ctx.operator.platform.image(image));
+    (pulled(&default_images(ctx, etcd)) != pulled(&ctx.config.images)).then(|| {
+        let (halted, namespace) = (LastOperation::UPDATE_HALTED, &ctx.operator.namespace);
+        format!("{halted}: see `kubectl -n {namespace} describe configmap {UPDATE_HALT}`")
+    })
 }
 
 /// The outcome to report. While the spec is deferred, the status keeps the outcome of the last applied spec, and only
@@ -198,7 +212,7 @@ async fn report_changes(ctx: StepContext<'_>, etcd: &Etcd, changes: &Changes) {
     }
     if !is_observed(etcd) && !changes.is_empty() {
         let mut sentences = warnings::unwise_settings(&etcd.spec);
-        sentences.extend(warnings::untested_version(wanted_image(ctx, etcd)));
+        sentences.extend(warnings::untested_version(&wanted_image(ctx, etcd)));
         let note = sentences.join(". ");
         if !note.is_empty() {
             let events = &context.events;
@@ -213,10 +227,9 @@ async fn report_changes(ctx: StepContext<'_>, etcd: &Etcd, changes: &Changes) {
 }
 
 /// The image of etcd that the members are to run.
-fn wanted_image<'a>(ctx: StepContext<'a>, etcd: &'a Etcd) -> &'a str {
-    pinned_image(ctx, etcd)
-        .or_else(|| etcd.spec.etcd_image())
-        .unwrap_or(&ctx.config.images.etcd)
+fn wanted_image(ctx: StepContext<'_>, etcd: &Etcd) -> String {
+    let named = pinned_image(ctx, etcd).or_else(|| etcd.spec.etcd_image());
+    named.map_or_else(|| default_images(ctx, etcd).etcd, str::to_owned)
 }
 
 /// Writes this controller's part of the status. Without `tls`, the status keeps what it says about the certificates.
@@ -239,7 +252,7 @@ pub(crate) async fn write_status(
     });
     let image = wanted_image(ctx, etcd);
     let versions = MemberVersions::of(&ctx.caches.formed_members(etcd));
-    let target = versions.and_then(|running| target(&running, image));
+    let target = versions.and_then(|running| target(&running, &image));
     // Descriptions of faults may count attempts, so only a new code gets an Event.
     let mut reported = etcd.status.iter().flat_map(|status| &status.last_errors);
     if let Some(Blockage { code, description }) = diagnosis.faults.first()

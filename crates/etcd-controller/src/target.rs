@@ -15,11 +15,12 @@
 //! need a certificate that doesn't exist, so the target is [`Target::Keep`] with the issuer's error, until cert-manager
 //! is back.
 
+pub(crate) mod images;
 pub(crate) mod pod_defaults;
 
 use api::schedule::CronSchedule;
 
-use self::pod_defaults::pod_defaults;
+use self::{images::default_images, pod_defaults::pod_defaults};
 use crate::{
     certificates::{Certificates, Faults},
     model::{cluster::ValidatedCluster, error::ReconcileError, operation::is_observed, progress::Progress},
@@ -82,7 +83,7 @@ async fn wanted_target<'a>(
         _ => return Ok(Target::Keep(None)),
     };
     let etcd = seen.etcd;
-    let mut cluster = Box::new(validate(etcd, referenced, &ctx.config.images)?);
+    let mut cluster = Box::new(validate(etcd, referenced, &default_images(ctx, etcd))?);
     policy::check_volumes(ctx.operator, etcd, &cluster.store.volumes)?;
     let switch_image = etcd.spec.etcd_image().unwrap_or(&ctx.config.takeover_image);
     let during_switch = switch.as_ref().map(|_| switch_image);

@@ -8,6 +8,7 @@ mod certificates;
 mod clients;
 mod deletion;
 mod faults;
+mod fleet;
 mod formed_cluster;
 mod founders;
 mod gardener;

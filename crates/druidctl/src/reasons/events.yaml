@@ -20,6 +20,10 @@ sections:
   - reasons: [PodReplaced]
     with: Normal
     meaning: A pod with an outdated template is replaced. The message shows why it is its turn.
+  - reasons: [UpdateHalted]
+    with: Warning
+    meaning: An update of Druid has failed on this Etcd, and the earlier pods work again. No further cluster takes it.
+    next: Follow [the runbook](../runbooks/DruidUpdateHalted.md).
   - reasons: [MemberRemoved]
     with: Normal
     meaning: A member has left the cluster, which is scaled in.
@@ -150,6 +154,9 @@ sections:
   - reasons: [HistoryUnproven]
     with: Normal, Warning
     meaning: "The newest backups may belong to another cluster: they have no manifest, like those of etcd-backup-restore, or etcd has compacted their last revision, or the store only lists their full snapshot. They aren't continued, and a full snapshot begins a new chain. The Event is Normal if this cluster has replaced theirs, or if signing was switched on or off."
+  - reasons: [ManyBackups]
+    with: Warning
+    meaning: The store approaches the number of objects that `list`, `explain` and copies can handle. Backups, restores and retention go on beyond it.
   - reasons: [PrefixShared]
     with: Warning
     meaning: Another cluster has started to store backups under the same prefix. This cluster was first and continues; the other one stops with `PrefixInUse`.

@@ -82,6 +82,7 @@ mod tests {
             registry.encode().unwrap().lines().any(|found| found == line)
         };
         metrics.set_expiries(&etcd, &[("client", 1..7), ("peer", 1..5)]);
+        crate::objects::update_halt::gauge(&registry);
         service::metrics::reference::check("the etcd-controller", &registry);
         assert!(series("client", 7) && series("peer", 5));
         metrics.set_expiries(&etcd, &[("peer", 1..9)]);

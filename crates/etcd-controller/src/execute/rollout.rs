@@ -20,6 +20,7 @@
 //! again, and then replace `main-2`. Last, `main-0` transfers the leadership and is replaced. If etcd kept crashing in
 //! the new pod of `main-1`, the edit would be rolled back, and the other two would keep their pods.
 
+mod canaries;
 mod decision;
 mod etcd_druid;
 pub(crate) mod limit;
@@ -32,10 +33,12 @@ mod preflight;
 mod quota;
 mod rollback;
 mod serving;
+mod slots;
 pub(crate) mod stage;
 mod successor;
+mod trial;
 
-use std::time::Duration;
+use std::{sync::Once, time::Duration};
 
 use api::{
     AppliedState, Namespaced, names,
@@ -50,6 +53,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use self::{
+    canaries::Canaries,
     decision::{RolloutStep, next_step, next_step_while_withheld},
     limit::RolloutLimit,
     lost_volumes::replace_lost_volume,
@@ -61,13 +65,12 @@ use crate::{
     model::{
         error::{ReconcileError, ValidateError},
         operation::{is_observed, is_suspended},
-        pending_update::{Due, due, has_outdated_pods},
+        pending_update::{Due, due, has_outdated_pods, is_marked},
         progress::{Blockage, Progress},
     },
     objects::{
         context::StepContext,
         read::{
-            caches::Caches,
             claims::Claims,
             pods::{list_pods, pod_of, runs_steward, waiting_reason},
         },
@@ -120,6 +123,8 @@ pub(crate) struct Rollout {
 pub(crate) struct Rollouts {
     pub(crate) limit: RolloutLimit,
     obstacles: Obstacles,
+    canaries: Canaries,
+    slots_restored: Once,
 }
 
 impl Rollouts {
@@ -127,6 +132,8 @@ impl Rollouts {
         Self {
             limit,
             obstacles: Obstacles::default(),
+            canaries: Canaries::new(),
+            slots_restored: Once::new(),
         }
     }
 
@@ -145,6 +152,10 @@ impl Rollouts {
             return self.only_roll_back(ctx, etcd).await;
         }
         let began = Instant::now();
+        self.slots_restored
+            .call_once(|| slots::restore(ctx.caches, &self.limit));
+        slots::keep_for_trial(ctx.caches, &self.limit, etcd);
+        self.canaries.note(etcd);
         let supervision = match rollback::supervise(ctx, etcd).await {
             Ok(supervision) => supervision,
             Err(error) => {
@@ -157,12 +168,12 @@ impl Rollouts {
         let replaces_serving = !matches!(progress, Progress::Preparing(_));
         let failure =
             |error: &ReconcileError| Some(Obstacle::failure("outdated pods aren't replaced", error));
-        let (obstacle, pod) = match take_step(ctx, &self.limit, etcd, outdated, replaces_serving).await {
+        let (obstacle, pod) = match take_step(ctx, self, etcd, outdated, replaces_serving).await {
             Ok(Attempt::Continue(pause)) => (None, Ok(pause)),
             Ok(Attempt::Blocked(obstacle, pause)) => (Some(obstacle), Ok(Some(pause))),
             Err(error @ ReconcileError::Steward(_)) => {
                 info!(error = error_chain(&error), "a rollout waits for a steward");
-                free_slot_if_ready(ctx.caches, &self.limit, etcd);
+                slots::free_if_ready(ctx.caches, &self.limit, etcd);
                 (failure(&error), Ok(Some(POLL_INTERVAL)))
             }
             Err(error) => (failure(&error), Err(error)),
@@ -206,15 +217,16 @@ impl Rollouts {
             if !may_roll_out(etcd) && !recovery_starts_members {
                 return Ok(None);
             }
-            rollback = rollback::supervise(ctx, etcd).await?.rollback;
+            let supervision = rollback::supervise(ctx, etcd).await?;
+            rollback = supervision.rollback;
             if rollback.is_none() && !recovery_starts_members {
-                return Ok(None);
+                return Ok(supervision.recheck_after);
             }
             let replaces_serving = false;
             let (Attempt::Continue(Some(pause)) | Attempt::Blocked(_, pause)) =
-                take_step(ctx, &self.limit, etcd, &Claims::new(), replaces_serving).await?
+                take_step(ctx, self, etcd, &Claims::new(), replaces_serving).await?
             else {
-                return Ok(None);
+                return Ok(supervision.recheck_after);
             };
             Ok(Some(pause))
         };
@@ -229,7 +241,8 @@ impl Rollouts {
 
     /// Skips the rollout in this reconcile. A rollback is still reported, or the Etcd would seem to match its spec.
     pub(crate) fn skip(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
-        free_slot_if_ready(ctx.caches, &self.limit, etcd);
+        slots::free_if_ready(ctx.caches, &self.limit, etcd);
+        self.canaries.note(etcd);
         self.obstacles.forget(&etcd.uid().unwrap_or_default());
         let rollback = rollback::known(ctx, etcd);
         Rollout {
@@ -242,7 +255,20 @@ impl Rollouts {
 
     pub(crate) fn forget(&self, uid: &str) {
         self.obstacles.forget(uid);
+        self.canaries.forget(uid);
         self.limit.finish(uid);
+    }
+
+    /// Whether the cluster has yet to begin an update of Druid that is halted, or that a canary has to take first. A user
+    /// who requests the update doesn't wait for canaries.
+    fn holds_back(&self, ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> bool {
+        let is_halted = ctx.caches.update_halt.cause().is_some();
+        let awaits_canary = is_marked(set) && self.canaries.awaited(ctx, etcd).is_some();
+        (is_halted || awaits_canary)
+            && match trial::record(ctx.caches, etcd) {
+                Some(record) => record.trial.is_none() && (is_marked(set) || record.awaits_update(set)),
+                None => is_marked(set),
+            }
     }
 }
 
@@ -254,20 +280,21 @@ pub(crate) fn may_roll_out(etcd: &Etcd) -> bool {
 /// Takes the next step of a rollout, if there is one. Unless `replaces_serving` is set, only broken pods are replaced.
 async fn take_step(
     ctx: StepContext<'_>,
-    limit: &RolloutLimit,
+    rollouts: &Rollouts,
     etcd: &Etcd,
     outdated: &Claims,
     replaces_serving: bool,
 ) -> Result<Attempt, ReconcileError> {
-    if ctx
-        .caches
-        .stateful_set(etcd)
-        .is_some_and(|set| stage::is_queued(limit, etcd, &set))
+    let limit = &rollouts.limit;
+    if let Some(set) = ctx.caches.stateful_set(etcd)
+        && stage::is_ready_to_go_on(etcd, &set)
+        && (rollouts.holds_back(ctx, etcd, &set) || !stage::has_slot(limit, etcd, &set))
     {
+        slots::free_if_ready(ctx.caches, limit, etcd);
         return Ok(Attempt::Continue(Some(OTHER_ROLLOUTS_INTERVAL)));
     }
     let Some(Observed { set, pods }) = observe_rollout(ctx, etcd, outdated).await? else {
-        free_slot_if_ready(ctx.caches, limit, etcd);
+        slots::free_if_ready(ctx.caches, limit, etcd);
         // The new spec may have reverted an edit whose preflight pod still exists.
         if !is_observed(etcd) && !ctx.caches.formed_members(etcd).is_empty() {
             preflight::cancel(ctx.client(), etcd).await?;
@@ -292,8 +319,9 @@ async fn take_step(
         .unwrap_or(set);
     let mut asked_steward = false;
     if matches!(next_step(&members), RolloutStep::ReplaceServing(_)) {
+        let replaces_serving = replaces_serving && !rollouts.holds_back(ctx, etcd, &set);
         if let Permission::Later(pause) = permission(limit, etcd, &set, &members, replaces_serving)? {
-            free_slot_if_ready(ctx.caches, limit, etcd);
+            slots::free_if_ready(ctx.caches, limit, etcd);
             return Ok(Attempt::Continue(pause));
         }
         // Kubernetes notices a lost node only after 40 seconds or more, so a steward has to confirm that all serve.
@@ -320,7 +348,7 @@ async fn take_step(
         if step == RolloutStep::ReplaceServing(member) {
             cluster.withhold(ctx, etcd, member).await?;
         }
-        free_slot_if_ready(ctx.caches, limit, etcd);
+        slots::free_if_ready(ctx.caches, limit, etcd);
         return Ok(Attempt::Blocked(Obstacle::refusal(&refusal), ASK_AGAIN_AFTER));
     }
     match step {
@@ -408,18 +436,6 @@ fn permission(
     }
     info!("a rollout waits for those of other clusters");
     Ok(Permission::Later(Some(OTHER_ROLLOUTS_INTERVAL)))
-}
-
-/// Frees the cluster's slot in the rollout limit, but only once all its pods are ready: a version that doesn't work
-/// must not reach all clusters. Call this whenever the rollout ends or pauses.
-fn free_slot_if_ready(caches: &Caches, limit: &RolloutLimit, etcd: &Etcd) {
-    let serves = caches.stateful_set(etcd).is_none_or(|set| {
-        let status = set.status.as_ref();
-        status.is_none_or(|status| status.ready_replicas.unwrap_or(0) >= status.replicas)
-    });
-    if serves {
-        limit.finish(&etcd.uid().unwrap_or_default());
-    }
 }
 
 /// Reads the StatefulSet and its pods from the API server. Returns `None` if there is nothing to replace, and makes no

@@ -1,4 +1,5 @@
-//! Takes the snapshot that is required before a hibernation, a change of etcd's minor version, or a hand-back.
+//! Takes the snapshot that is required before a hibernation, a change of etcd's minor version, or a hand-back, and after
+//! an update of Druid.
 //!
 //! # Invariants
 //!
@@ -19,6 +20,7 @@ use api::{
     backup_access::BackupAccess, capability::may_have_earlier_keys, etcd_version::EtcdVersion,
     labels::annotation, v1alpha1::Etcd,
 };
+use jiff::Timestamp;
 use kube::ResourceExt as _;
 use operator::cache::decoded;
 use service::{clock, error_chain};
@@ -54,6 +56,8 @@ pub(crate) enum Purpose {
     Version(EtcdVersion),
     /// The cluster goes back to etcd-druid.
     HandBack,
+    /// Shows that backups work with the setup that the members were given at this time.
+    Update(Timestamp),
 }
 
 impl fmt::Display for Purpose {
@@ -66,6 +70,7 @@ impl fmt::Display for Purpose {
             } => write!(f, "hibernation-{ordinal}-{applied_index}"),
             Self::HibernationWhileServing => f.write_str("hibernation"),
             Self::HandBack => f.write_str("hand-back"),
+            Self::Update(time) => write!(f, "update-{}", time.as_second()),
             Self::Version(version) => write!(f, "etcd-{version}"),
         }
     }

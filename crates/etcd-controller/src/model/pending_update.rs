@@ -21,10 +21,12 @@
 
 use api::{
     AppliedState,
+    labels::UPDATE_FIRST,
     v1alpha1::{Etcd, EtcdSpec, InvalidTime},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::ResourceExt as _;
 use operator::apply::hash;
 
 use crate::model::operation::requested_operation;
@@ -159,10 +161,17 @@ pub(crate) fn due(etcd: &Etcd, set: &StatefulSet, now: Timestamp) -> Result<Due,
     }
 }
 
-/// When the next maintenance window begins.
+/// Whether the Etcd takes an update of Druid before all others.
+pub(crate) fn is_canary(etcd: &Etcd) -> bool {
+    etcd.labels()
+        .get(UPDATE_FIRST)
+        .is_some_and(|value| value == "true")
+}
+
+/// When the next maintenance window begins. A canary without one is due at once, because all others wait for it.
 pub(crate) fn next_window(etcd: &Etcd, now: Timestamp) -> Result<Due, InvalidTime> {
     let Some(window) = etcd.spec.time_window() else {
-        return Ok(Due::OnRequest);
+        return Ok(if is_canary(etcd) { Due::Now } else { Due::OnRequest });
     };
     Ok(window.next_begin(now)?.map_or(Due::Now, Due::At))
 }

@@ -46,6 +46,8 @@ pub(crate) struct Diagnosis {
     pub(crate) faults: Vec<Blockage>,
     /// Describes something that takes long without being a fault, such as a restore.
     pub(crate) delay: Option<String>,
+    /// Says why the members lack an update of Druid that is halted.
+    pub(crate) halt: Option<String>,
     /// When to look again: no watch reports changes of pods.
     pub(crate) recheck_after: Option<Duration>,
 }
@@ -164,6 +166,7 @@ fn summarize(findings: Vec<Finding>) -> Diagnosis {
     Diagnosis {
         faults,
         delay,
+        halt: None,
         recheck_after: Some(RETRY_AFTER),
     }
 }

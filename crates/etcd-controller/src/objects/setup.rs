@@ -32,7 +32,7 @@ mod service;
 use api::{
     AppliedState,
     labels::annotation::LAST_SERVED,
-    names::{INSTALL_CONTAINER, STEWARD_CONTAINER},
+    names::{ETCD_CONTAINER, INSTALL_CONTAINER, STEWARD_CONTAINER},
     steward::{POD_TEMPLATE_ENV, PROBATION_FILE},
     v1alpha1::Etcd,
 };
@@ -100,9 +100,7 @@ impl Setup {
 
     /// The image of the launcher. It identifies the release of Druid, because no spec can pin it.
     fn druid_image(&self) -> Option<&str> {
-        container(self.template.spec.as_ref()?, INSTALL_CONTAINER)?
-            .image
-            .as_deref()
+        image_of(&self.template, INSTALL_CONTAINER)
     }
 
     /// A copy of the StatefulSet with this template.
@@ -142,6 +140,18 @@ pub(crate) struct LastServed {
     /// The wanted setup, from a failure of its preflight until that has passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) withheld: Option<Box<Setup>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) trial: Option<Trial>,
+}
+
+/// An update of Druid has reached a member, and it isn't known yet whether other clusters may take it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Trial {
+    /// See [`update_id`](super::update_halt::update_id).
+    pub(crate) update: String,
+    /// Whether the backups worked before, and no snapshot has shown yet that they still do.
+    pub(crate) needs_snapshot: bool,
 }
 
 impl LastServed {
@@ -152,6 +162,7 @@ impl LastServed {
             changed_at,
             failure: None,
             withheld: None,
+            trial: None,
         }
     }
 
@@ -178,6 +189,15 @@ impl LastServed {
     /// Whether the applied spec is the one that the recorded setup fulfils, so that only Druid has changed since.
     pub(crate) fn precedes_update_of_druid(&self, applied: &StatefulSet) -> bool {
         self.setup.spec_hash.is_some() && self.setup.spec_hash == AppliedState::of(applied).spec_hash
+    }
+
+    /// Whether the applied setup has other images than the recorded one, for the same spec. No tenant can cause that.
+    pub(crate) fn awaits_update(&self, applied: &StatefulSet) -> bool {
+        let differs = |name| {
+            let template = applied.spec.as_ref().map(|spec| &spec.template);
+            template.and_then(|template| image_of(template, name)) != image_of(&self.setup.template, name)
+        };
+        self.precedes_update_of_druid(applied) && [INSTALL_CONTAINER, ETCD_CONTAINER].into_iter().any(differs)
     }
 
     /// A copy of the StatefulSet with the recorded template. A member is down after a failure, so that rollback doesn't
@@ -341,6 +361,7 @@ pub(crate) fn carry_over(
     let is_changed = wakes_up || current.as_ref().is_some_and(|current| !current.is_same_as(&next));
     let unchanged = record.as_ref().filter(|_| !is_changed);
     let changed_at = unchanged.map_or(now, |record| record.changed_at);
+    let trial = unchanged.and_then(|record| record.trial.clone());
     let served = match record {
         Some(record) if wakes_up => Some(record.setup).filter(|served| served.is_fallback_at_wake_up(&next)),
         // All members serve with the previous edit, although not yet for long. It becomes the setup to roll back to.
@@ -350,7 +371,10 @@ pub(crate) fn carry_over(
     };
     let record = served.map(|mut served| {
         served.settings.follow_policy(&next.settings);
-        LastServed::new(served, wanted_id, changed_at)
+        LastServed {
+            trial,
+            ..LastServed::new(served, wanted_id, changed_at)
+        }
     });
     LastServed::write(record.as_ref(), config);
     Ok(())
@@ -408,6 +432,10 @@ fn distribute(
     }
     all.set(id, settings);
     all
+}
+
+pub(crate) fn image_of<'a>(template: &'a PodTemplateSpec, name: &str) -> Option<&'a str> {
+    container(template.spec.as_ref()?, name)?.image.as_deref()
 }
 
 /// The ID by which the pods of this StatefulSet's template find their files. Templates of earlier releases have none.

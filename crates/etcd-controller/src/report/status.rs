@@ -263,7 +263,10 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome, diagnosis: &Diagnosis
         _ => LastOperationType::Reconcile,
     };
     let (state, description) = match outcome {
-        ReconcileOutcome::Succeeded => (LastOperationState::Succeeded, "all objects match the spec"),
+        ReconcileOutcome::Succeeded => (
+            LastOperationState::Succeeded,
+            diagnosis.halt.as_deref().unwrap_or("all objects match the spec"),
+        ),
         ReconcileOutcome::HibernatedUnproven => (
             LastOperationState::Succeeded,
             "the stewards were too old to stop etcd for a final snapshot, so the backups may lack the last writes: \
@@ -293,6 +296,7 @@ fn last_operation(etcd: &Etcd, outcome: &ReconcileOutcome, diagnosis: &Diagnosis
         observed == etcd.metadata.generation
             && last.state == LastOperationState::Succeeded
             && state == LastOperationState::Succeeded
+            && last.description.starts_with(LastOperation::UPDATE_HALTED) == diagnosis.halt.is_some()
     };
     let is_same = |last: &LastOperation| {
         (&last.type_, &last.state, last.description.as_str()) == (&type_, &state, description)

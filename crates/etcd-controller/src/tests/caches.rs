@@ -8,6 +8,7 @@ use crate::objects::read::{
     caches::Caches, recent_secrets::RecentSecrets, secret_reports::SecretReports,
     secret_versions::SecretVersions,
 };
+use crate::objects::update_halt::UpdateHalt;
 
 pub(super) fn of(server: &Server) -> Caches {
     Caches {
@@ -25,6 +26,7 @@ pub(super) fn of(server: &Server) -> Caches {
         recent_secrets: RecentSecrets::default(),
         secret_reports: SecretReports::default(),
         secret_versions: SecretVersions::default(),
+        update_halt: UpdateHalt::default(),
     }
 }
 

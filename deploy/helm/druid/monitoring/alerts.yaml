@@ -149,6 +149,12 @@ EtcdDruidRuns:
   summary: etcd-druid runs, and may replace the pods of {{ $value }} clusters of Druid.
   expr: |
     count(max by (namespace, etcd) (etcddruid_etcd_condition{$controllers, type="SoleOperator", status="False"}))
+DruidUpdateHalted:
+  severity: warning
+  for: 1m
+  summary: The update of Druid in {{ $labels.namespace }} has failed on a cluster, and no further one takes it.
+  expr: |
+    max by (namespace) (etcddruid_update_halted{$controllers}) == 1
 # A watch is tried again at least once a minute.
 DruidCrdIncomplete:
   severity: critical

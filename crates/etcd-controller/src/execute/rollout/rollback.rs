@@ -27,6 +27,7 @@ use api::{
     AppliedState,
     v1alpha1::{Etcd, Rollback, RollbackState},
 };
+use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Pod},
@@ -37,6 +38,10 @@ use tracing::{info, warn};
 
 pub(super) use self::checks::missing_source;
 use self::decision::Suspect;
+use super::{
+    ASK_AGAIN_AFTER,
+    trial::{self, Proof},
+};
 use crate::{
     execute::apply::setup::{read, rewrite_config, rewrite_set},
     model::{error::ReconcileError, pending_update::is_marked},
@@ -47,7 +52,8 @@ use crate::{
             pods::{list_pods, pod_of},
             stateful_set::replicas,
         },
-        setup::{self, LastServed, Members, Setup},
+        setup::{self, LastServed, Members, Setup, Trial},
+        update_halt::update_id,
     },
 };
 
@@ -113,8 +119,9 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
     };
     // The cache may lack a rollback, so the objects are normally read again. The exception is a healthy cluster whose
     // update of Druid waits for the maintenance window, because there may be thousands of those.
-    let may_have_failed = LastServed::of(&config)
-        .is_some_and(|record| record.stands_in() || members.is_any_down(&set) || !is_marked(&set));
+    let may_have_failed = LastServed::of(&config).is_some_and(|record| {
+        record.stands_in() || record.trial.is_some() || members.is_any_down(&set) || !is_marked(&set)
+    });
     let pruned = prune_earlier_setups(members, &config, &set)?;
     if !may_have_failed && pruned.config == config {
         return Ok(Supervision {
@@ -126,27 +133,63 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
     let (Some(config), Some(set)) = read(ctx, etcd).await? else {
         return Ok(Supervision::default());
     };
-    let rollback = match LastServed::of(&config) {
-        Some(record) if record.stands_in() => {
+    let (applied, record) = ((&config, &set), LastServed::of(&config));
+    // No watch reports the end of a snapshot or of a probation.
+    let mut recheck_after = record
+        .as_ref()
+        .and_then(|record| record.trial.as_ref())
+        .map(|_| ASK_AGAIN_AFTER);
+    let serves = members.all_serve_with(&config, &set);
+    let rollback = match record {
+        Some(mut record) if record.stands_in() => {
+            if record.trial.is_some()
+                && serves
+                && AppliedState::of(&set).template_hash == record.setup.template_hash
+            {
+                let probation = probation(members, &record, &set);
+                Box::pin(trial::conclude(ctx, etcd, &mut record, probation)).await?;
+            }
             put_back(ctx, etcd, &record, &config, &set).await?;
             rolled_back(&record, &set)
         }
         Some(record) if members.is_any_down(&set) => {
-            Box::pin(roll_back_if_failed(ctx, members, record, &config, &set)).await?
+            Box::pin(roll_back_if_failed(ctx, members, record, applied)).await?
         }
-        _ => {
-            let pruned = prune_earlier_setups(members, &config, &set)?;
+        record => {
+            let mut proven = config.clone();
+            if let Some(mut record) = record.filter(|_| serves) {
+                let (_, end) = probation(members, &record, &set);
+                if let Proof::Failed(cause) =
+                    Box::pin(trial::prove_backups(ctx, etcd, &mut record, end)).await
+                {
+                    let pods = list_pods(ctx.client(), etcd).await?;
+                    let rollback =
+                        Box::pin(roll_back(ctx, members, record, applied, &pods, (0, cause))).await?;
+                    return Ok(Supervision {
+                        rollback,
+                        recheck_after,
+                    });
+                }
+                LastServed::write(Some(&record), &mut proven);
+            }
+            let pruned = prune_earlier_setups(members, &proven, &set)?;
             rewrite_config(ctx, etcd, &config, pruned.config).await?;
-            return Ok(Supervision {
-                rollback: None,
-                recheck_after: pruned.probation_left,
-            });
+            recheck_after = recheck_after.or(pruned.probation_left);
+            None
         }
     };
     Ok(Supervision {
         rollback,
-        recheck_after: None,
+        recheck_after,
     })
+}
+
+/// The beginning and the end of the probation of a setup that all members serve with. It starts anew whenever a member's
+/// readiness changes.
+fn probation(members: Members<'_>, record: &LastServed, set: &StatefulSet) -> (Timestamp, Timestamp) {
+    let changed = members.last_transition(set);
+    let since = changed.map_or(record.changed_at, |at| at.max(record.changed_at));
+    (since, since + PROBATION)
 }
 
 /// Returns the ConfigMap without what the members don't need of earlier setups. The settings for old pods go once all
@@ -163,44 +206,52 @@ fn prune_earlier_setups(
             probation_left: None,
         });
     }
-    // The probation starts anew whenever a member's readiness changes.
-    let since = record.as_ref().map(|record| {
-        members
-            .last_transition(set)
-            .map_or(record.changed_at, |at| at.max(record.changed_at))
-    });
-    let end = since
-        .map(|since| since + PROBATION)
-        .filter(|end| clock::now() < *end);
-    setup::forget_earlier(&mut pruned, set, record.as_ref().filter(|_| end.is_some()))?;
+    let end = record.as_ref().map(|record| probation(members, record, set).1);
+    let end = end.filter(|end| clock::now() < *end);
+    let is_kept = |record: &&LastServed| {
+        end.is_some() || record.trial.as_ref().is_some_and(|trial| trial.needs_snapshot)
+    };
+    setup::forget_earlier(&mut pruned, set, record.as_ref().filter(is_kept))?;
     Ok(Pruned {
         config: pruned,
         probation_left: end.map(backoff::until),
     })
 }
 
-/// Rolls the applied setup back if a member has failed with it, and the earlier one passes the checks.
+/// Rolls the applied setup back if a member has failed with it.
 async fn roll_back_if_failed(
     ctx: StepContext<'_>,
     members: Members<'_>,
-    mut record: LastServed,
-    config: &ConfigMap,
-    set: &StatefulSet,
+    record: LastServed,
+    applied: (&ConfigMap, &StatefulSet),
 ) -> Result<Option<Rollback>, ReconcileError> {
     let (etcd, pods) = (members.etcd, list_pods(ctx.client(), members.etcd).await?);
-    let Some((ordinal, cause)) = failure(ctx, members, &record, (config, set), &pods).await else {
+    let Some(failure) = failure(ctx, members, &record, applied, &pods).await else {
         // A container that crashes shows no fault while it runs, and the status must not come and go with that.
         let reported = etcd.rollback().cloned();
         return Ok(reported.filter(|rollback| rollback.state == RollbackState::Impossible));
     };
+    roll_back(ctx, members, record, applied, &pods, failure).await
+}
+
+/// Puts the earlier setup back if it passes the checks, because the member with this ordinal has failed.
+async fn roll_back(
+    ctx: StepContext<'_>,
+    members: Members<'_>,
+    mut record: LastServed,
+    (config, set): (&ConfigMap, &StatefulSet),
+    pods: &[Pod],
+    (ordinal, cause): (u32, String),
+) -> Result<Option<Rollback>, ReconcileError> {
+    let etcd = members.etcd;
     let kept = checks::fit_to_data(
         &mut record.setup,
         members,
         (config, set),
-        &pods,
+        pods,
         &ctx.caches.formed_members(etcd),
     );
-    let pod = pod_of(etcd, &pods, ordinal);
+    let pod = pod_of(etcd, pods, ordinal);
     if let Some(obstacle) = checks::obstacle(ctx.client(), etcd, &record.setup, set, ordinal, pod).await? {
         let message = format!(
             "the change can't be rolled back, because {obstacle}. It has failed, because {cause}. Correct the spec, or remove either cause"
@@ -209,6 +260,14 @@ async fn roll_back_if_failed(
     }
     warn!(cause, "rolling back to the setup that has served");
     record.failure = Some([vec![cause], kept].concat().join(". "));
+    record.changed_at = clock::now();
+    // An eviction may have brought the update, without a trial.
+    if record.awaits_update(set) {
+        record.trial.get_or_insert_with(|| Trial {
+            update: update_id(&ctx.config.images),
+            needs_snapshot: false,
+        });
+    }
     put_back(ctx, etcd, &record, config, set).await?;
     Ok(rolled_back(&record, set))
 }

@@ -30,13 +30,13 @@ use steward_client::{StewardCalls, StewardError, locator};
 use tracing::info;
 
 use super::{
-    ASK_AGAIN_AFTER, Attempt, NEXT_STEP_AFTER, POLL_INTERVAL, free_slot_if_ready,
+    ASK_AGAIN_AFTER, Attempt, NEXT_STEP_AFTER, POLL_INTERVAL,
     limit::RolloutLimit,
     member::{Member, may_restart},
     obstacle::Obstacle,
     outdated_volumes,
     preflight::{self, Verdict},
-    replace, rollback, successor,
+    replace, rollback, slots, successor, trial,
 };
 use crate::{
     execute::actions::version::prepare_data_for_template,
@@ -106,7 +106,10 @@ pub(super) async fn stop_when_safe(
     // The template may revert an update of etcd that has reached all members meanwhile, so that their data is
     // converted.
     Ok(match prepare_data_for_template(ctx, etcd).await {
-        Progress::Done => Attempt::Continue(Some(stop(ctx, etcd, cluster, member).await?)),
+        Progress::Done => {
+            trial::begin(ctx, etcd, cluster.set).await?;
+            Attempt::Continue(Some(stop(ctx, etcd, cluster, member).await?))
+        }
         conversion => Attempt::Blocked(Obstacle::conversion(&conversion), ASK_AGAIN_AFTER),
     })
 }
@@ -207,7 +210,7 @@ async fn try_successor(
         Verdict::Pending => POLL_INTERVAL,
         Verdict::Unschedulable(_) | Verdict::Failed(_) | Verdict::Refused(_) => {
             cluster.withhold(ctx, etcd, member).await?;
-            free_slot_if_ready(ctx.caches, limit, etcd);
+            slots::free_if_ready(ctx.caches, limit, etcd);
             ASK_AGAIN_AFTER
         }
     };

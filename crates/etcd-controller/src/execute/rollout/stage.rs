@@ -24,22 +24,19 @@ pub(super) fn cause(set: &StatefulSet) -> Cause {
     }
 }
 
-/// Whether the rollout can do nothing but wait for a slot in the limit. That is never so while a pod isn't ready,
-/// because broken pods are replaced without a slot.
-pub(super) fn is_queued(limit: &RolloutLimit, etcd: &Etcd, set: &StatefulSet) -> bool {
+/// Whether the next step would stop a member that serves. Broken pods are replaced without a slot.
+pub(super) fn is_ready_to_go_on(etcd: &Etcd, set: &StatefulSet) -> bool {
+    has_outdated_pods(set) && is_due(etcd, set) && are_all_ready(set)
+}
+
+/// Whether the rollout has a slot in the limit, or would get one.
+pub(super) fn has_slot(limit: &RolloutLimit, etcd: &Etcd, set: &StatefulSet) -> bool {
     let is_under_way = set
         .status
         .as_ref()
         .is_some_and(|status| status.updated_replicas > Some(0));
-    has_outdated_pods(set)
-        && is_due(etcd, set)
-        && are_all_ready(set)
-        && !limit.may_start(
-            &etcd.namespace_any(),
-            &etcd.uid().unwrap_or_default(),
-            cause(set),
-            is_under_way,
-        )
+    let uid = etcd.uid().unwrap_or_default();
+    limit.may_start(&etcd.namespace_any(), &uid, cause(set), is_under_way)
 }
 
 /// The description for `status.lastOperation`, from a new template until the last new pod is ready; `None` at other

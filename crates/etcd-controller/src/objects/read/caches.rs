@@ -22,7 +22,7 @@ use operator::{
 };
 
 use super::{recent_secrets::RecentSecrets, secret_reports::SecretReports, secret_versions::SecretVersions};
-use crate::model::ownership::is_child_of;
+use crate::{model::ownership::is_child_of, objects::update_halt::UpdateHalt};
 
 /// One cache for each kind of child. They have only objects with Druid's label. Secrets aren't watched.
 #[derive(Clone)]
@@ -42,6 +42,7 @@ pub(crate) struct Caches {
     pub(crate) recent_secrets: RecentSecrets,
     pub(crate) secret_reports: SecretReports,
     pub(crate) secret_versions: SecretVersions,
+    pub(crate) update_halt: UpdateHalt,
 }
 
 impl Caches {

@@ -24,7 +24,7 @@ use super::{
     secret_reports::{SecretReports, secret_report},
     secret_versions::SecretVersions,
 };
-use crate::model::operation::requested_operation;
+use crate::{model::operation::requested_operation, objects::update_halt::UpdateHalt};
 
 /// Starts a watch for each kind of child. It fills the cache, and triggers a reconcile of the Etcd when a
 /// child changes.
@@ -70,6 +70,7 @@ pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) 
         recent_secrets: RecentSecrets::default(),
         secret_reports: SecretReports::default(),
         secret_versions: SecretVersions::default(),
+        update_halt: UpdateHalt::default(),
     };
     (controller, caches)
 }

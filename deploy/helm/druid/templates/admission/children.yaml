@@ -36,8 +36,11 @@ spec:
       ? variables.owner.kind in ['Etcd', 'EtcdOpsTask', 'EtcdCopyBackupsTask']
         || variables.owner.kind == 'EtcdUser' && variables.kind in ['Secret', 'Certificate']
       : variables.versions.all(version, {{ include "druid.isChild" "version" }})
-  - name: isOwnSecret
-    expression: variables.kind == 'Secret' && variables.name in variables.ownSecrets
+  - name: isOwnObject
+    expression: >-
+      variables.kind == 'Secret' && variables.name in variables.ownSecrets
+      || variables.kind == 'ConfigMap' && variables.name == 'druid-update-halt' && variables.controller == 'etcd-controller'
+      && request.namespace == '{{ .Release.Namespace }}'
   - name: isTaskRecord
     expression: variables.kind == 'ConfigMap' && variables.controller == 'opstask-controller'
   # Users' Secrets get a finalizer, and those of cert-manager an owner.
@@ -57,13 +60,13 @@ spec:
   validations:
   - expression: >-
       variables.kind == 'Pod' && variables.controller != 'etcd-controller' ? variables.isPodOfJob
-      : variables.isChild || variables.isOwnSecret || variables.isTaskRecord
+      : variables.isChild || variables.isOwnObject || variables.isTaskRecord
       || request.operation == 'UPDATE' && (variables.holdsSecret || variables.completesPreparedAccount)
       && {{ include "druid.keepsOwnLabels" . }}
     reason: Forbidden
     message: Druid's controllers may only write the children of Etcds and tasks
   {{- range $key, $value := (.Values.scope).namespaceSelector }}
-  - expression: variables.isOwnSecret || dyn(namespaceObject.metadata).?labels[?'{{ $key }}'] == optional.of('{{ $value }}')
+  - expression: variables.isOwnObject || dyn(namespaceObject.metadata).?labels[?'{{ $key }}'] == optional.of('{{ $value }}')
     reason: Forbidden
     message: the namespace is outside the scope of this installation of Druid
   {{- end }}

@@ -112,5 +112,10 @@ rules:
   resources: [secrets]
   resourceNames: [druid-ca, druid-etcd-controller-client]
   verbs: [list, watch]
+# Records that an update of Druid has failed.
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [druid-update-halt]
+  verbs: [get, create, patch]
 {{- include "druid.roleBindings" $controller }}
 {{- end }}

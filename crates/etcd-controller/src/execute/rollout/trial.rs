@@ -1,0 +1,185 @@
+//! Makes an update of Druid prove itself on each cluster, and halts it where the proof fails. See
+//! docs/design/0022-pending-updates.md.
+//!
+//! A *trial* lasts from the first stop of a member until the probation is over and, if the backups worked before, the new
+//! stewards have stored a snapshot and read it back. [`rollback`](super::rollback) undoes an update that fails.
+//!
+//! # Invariants
+//!
+//! - The trial is recorded before the first member is stopped, so the cluster has its slot again after a restart.
+//! - The update is only blamed if the earlier setup passes the same proof right after the rollback. A cluster that its
+//!   owner has broken fails with both.
+//! - The halt is written before the trial is forgotten, so no other cluster gets the slot in between.
+//!
+//! # Example
+//!
+//! The members serve with new stewards from 12:00, but these store no snapshot. At 12:02 the update is rolled back. The
+//! old stewards serve from 12:03, and store one. At 12:05 the update is halted. If the bucket had been deleted, they would
+//! have failed too, and the slot would have gone to the next cluster.
+
+use api::{
+    Namespaced as _,
+    conditions::backup_ready,
+    names::UPDATE_HALT,
+    v1alpha1::{Condition, Etcd, LastOperation},
+};
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::ResourceExt as _;
+use service::{clock, error_chain};
+use steward_client::backup_owner::SnapshotProgress;
+use tracing::warn;
+
+use crate::{
+    execute::{
+        apply::setup::{read, rewrite_config},
+        snapshot::{Purpose, require_snapshot},
+    },
+    model::{error::ReconcileError, progress::STOP_TIMEOUT},
+    objects::{
+        context::StepContext,
+        read::caches::Caches,
+        setup::{LastServed, Trial},
+        update_halt::update_id,
+    },
+};
+
+/// How the backups do with the setup that all members serve with.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Proof {
+    Passed,
+    Pending,
+    Failed(String),
+}
+
+/// The cached record of the setup that has served before the applied one.
+pub(super) fn record(caches: &Caches, etcd: &Etcd) -> Option<LastServed> {
+    LastServed::of(&caches.applied_config(etcd)?)
+}
+
+/// Records the trial if the next stop is the first one for an update of Druid.
+pub(super) async fn begin(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    set: &StatefulSet,
+) -> Result<(), ReconcileError> {
+    let is_due = |record: &LastServed| record.trial.is_none() && record.awaits_update(set);
+    if record(ctx.caches, etcd).as_ref().is_some_and(is_due)
+        && let (Some(config), _) = read(ctx, etcd).await?
+        && let Some(mut record) = LastServed::of(&config).filter(is_due)
+    {
+        record.trial = Some(Trial {
+            update: update_id(&ctx.config.images),
+            needs_snapshot: are_backups_ready(etcd),
+        });
+        let mut on_trial = config.clone();
+        LastServed::write(Some(&record), &mut on_trial);
+        rewrite_config(ctx, etcd, &config, on_trial).await?;
+    }
+    Ok(())
+}
+
+/// Requests the snapshot if the trial still needs one, and notes in `record` when it is stored. All members must serve
+/// with the applied setup. Failures only count from `probation_end` on.
+pub(super) async fn prove_backups(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    record: &mut LastServed,
+    probation_end: Timestamp,
+) -> Proof {
+    let purpose = Purpose::Update(record.changed_at);
+    let Some(trial) = record.trial.as_mut().filter(|trial| trial.needs_snapshot) else {
+        return Proof::Passed;
+    };
+    let progress = require_snapshot(ctx, etcd, purpose).await;
+    let progress = progress.map_err(|error| error_chain(&error));
+    let proof = judge(progress, are_backups_ready(etcd), clock::now() >= probation_end);
+    trial.needs_snapshot = proof != Proof::Passed;
+    proof
+}
+
+fn judge(progress: Result<Option<SnapshotProgress>, String>, are_ready: bool, is_time_up: bool) -> Proof {
+    let cause = match progress {
+        Ok(None | Some(SnapshotProgress::Stored(_))) => return Proof::Passed,
+        _ if !is_time_up => return Proof::Pending,
+        // A large database takes its time, and the steward has its own limit.
+        Ok(Some(SnapshotProgress::Running)) if are_ready => return Proof::Pending,
+        // A network policy may keep this controller from the stewards. Their own report has to do then.
+        Err(_) if are_ready => return Proof::Passed,
+        Ok(Some(SnapshotProgress::Running)) => "the backups fail".to_owned(),
+        Ok(Some(SnapshotProgress::Failed(cause))) | Err(cause) => cause,
+    };
+    Proof::Failed(format!("the new stewards have stored no snapshot: {cause}"))
+}
+
+/// Ends the trial of an update that was rolled back, once the earlier setup has passed or failed its proof. All members have
+/// served with that since `since`.
+pub(super) async fn conclude(
+    ctx: StepContext<'_>,
+    etcd: &Etcd,
+    record: &mut LastServed,
+    (since, probation_end): (Timestamp, Timestamp),
+) -> Result<(), ReconcileError> {
+    let proof = prove_backups(ctx, etcd, record, probation_end).await;
+    if proof == Proof::Pending || clock::now() < probation_end {
+        return Ok(());
+    }
+    let update = update_id(&ctx.config.images);
+    // Members that come back much later were repaired by something else than the rollback.
+    let has_helped = proof == Proof::Passed && since <= record.changed_at + STOP_TIMEOUT;
+    if record.trial.take().is_some_and(|trial| trial.update == update) && has_helped {
+        let failure = record.failure.as_deref().unwrap_or_default();
+        let cause = format!(
+            "it has failed on {}/{}, where {failure}",
+            etcd.namespace_any(),
+            etcd.name_any()
+        );
+        warn!(cause, "halting the update of Druid");
+        let note = format!(
+            "{}: {cause}. Install other images, or run `kubectl -n {} delete configmap {UPDATE_HALT}` to go on",
+            LastOperation::UPDATE_HALTED,
+            ctx.operator.namespace
+        );
+        ctx.caches.update_halt.write(ctx.operator, &update, cause).await?;
+        ctx.operator
+            .events
+            .warning(etcd, "Update", "UpdateHalted", &note)
+            .await;
+    }
+    Ok(())
+}
+
+fn are_backups_ready(etcd: &Etcd) -> bool {
+    etcd.condition(backup_ready::TYPE).is_some_and(Condition::is_true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_fails_the_proof_only_when_the_probation_is_over() {
+        let failed = || Ok(Some(SnapshotProgress::Failed("denied".to_owned())));
+        let (running, unreachable) = (
+            || Ok(Some(SnapshotProgress::Running)),
+            || Err("no route".to_owned()),
+        );
+        assert_eq!(
+            judge(
+                Ok(Some(SnapshotProgress::Stored("Full".to_owned()))),
+                false,
+                false
+            ),
+            Proof::Passed
+        );
+        for progress in [failed(), running(), unreachable()] {
+            assert_eq!(judge(progress, false, false), Proof::Pending);
+        }
+        for progress in [failed(), running(), unreachable()] {
+            assert!(matches!(judge(progress, false, true), Proof::Failed(_)));
+        }
+        assert!(matches!(judge(failed(), true, true), Proof::Failed(_)));
+        assert_eq!(judge(running(), true, true), Proof::Pending);
+        assert_eq!(judge(unreachable(), true, true), Proof::Passed);
+    }
+}
