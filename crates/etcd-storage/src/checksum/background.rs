@@ -1,9 +1,13 @@
-//! Hashes a long stream on a thread of its own. Without SHA instructions, hashing takes as long as all else that a reader does.
+//! Hashes a long stream on a thread of its own, where that saves time. Without SHA instructions, hashing takes as long as
+//! all else that a reader does.
 
 use std::{
-    mem,
+    env, mem,
     panic::resume_unwind,
-    sync::mpsc::{SyncSender, sync_channel},
+    sync::{
+        LazyLock,
+        mpsc::{SyncSender, sync_channel},
+    },
     thread::{self, JoinHandle},
 };
 
@@ -13,8 +17,36 @@ use super::{Sha256, Sha256Sum};
 const BLOCK: usize = 256 << 10;
 const MAX_QUEUED_BLOCKS: usize = 4;
 
-#[derive(Debug, Default)]
+/// Cores that the reader of a stream and its decompression keep busy.
+const BUSY_CORES: usize = 2;
+
+/// A thread needs a copy of each byte, and a switch of threads for each block. That pays only if hashing is slow, or if
+/// a core is free for it.
+static THREAD_SAVES_TIME: LazyLock<bool> = LazyLock::new(|| {
+    // With this variable, AWS-LC may ignore instructions that the processor has.
+    let is_fast = has_sha_instructions() && env::var_os("OPENSSL_ia32cap").is_none();
+    !is_fast || thread::available_parallelism().is_ok_and(|cores| cores.get() > BUSY_CORES)
+});
+
+#[cfg(target_arch = "x86_64")]
+fn has_sha_instructions() -> bool {
+    std::arch::is_x86_feature_detected!("sha")
+}
+
+#[cfg(target_arch = "aarch64")]
+fn has_sha_instructions() -> bool {
+    std::arch::is_aarch64_feature_detected!("sha2")
+}
+
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+fn has_sha_instructions() -> bool {
+    false
+}
+
+#[derive(Debug)]
 pub(crate) struct BackgroundSha256 {
+    /// If not, all bytes go straight to `hasher`.
+    uses_thread: bool,
     /// Has all bytes before those that `worker` has got.
     hasher: Sha256,
     worker: Option<Worker>,
@@ -28,8 +60,27 @@ struct Worker {
     thread: JoinHandle<Sha256>,
 }
 
+impl Default for BackgroundSha256 {
+    fn default() -> Self {
+        Self::new(*THREAD_SAVES_TIME)
+    }
+}
+
 impl BackgroundSha256 {
+    fn new(uses_thread: bool) -> Self {
+        Self {
+            uses_thread,
+            hasher: Sha256::default(),
+            worker: None,
+            block: Vec::new(),
+        }
+    }
+
     pub(crate) fn update(&mut self, mut bytes: &[u8]) {
+        if !self.uses_thread {
+            self.hasher.update(bytes);
+            return;
+        }
         while self.block.len() + bytes.len() >= BLOCK {
             let (first, rest) = bytes.split_at(BLOCK - self.block.len());
             self.block.extend_from_slice(first);
@@ -83,12 +134,13 @@ mod tests {
     #[test]
     fn has_the_sum_of_all_bytes_so_far_at_any_size_of_an_update() {
         let data: Vec<u8> = (0..=250).cycle().take(8 * BLOCK + 17).collect();
-        for size in [1000, BLOCK - 1, BLOCK, 3 * BLOCK + 1] {
-            let (mut hasher, mut len) = (BackgroundSha256::default(), 0);
+        let sizes = [1000, BLOCK - 1, BLOCK, 3 * BLOCK + 1];
+        for (size, uses_thread) in sizes.into_iter().flat_map(|size| [(size, true), (size, false)]) {
+            let (mut hasher, mut len) = (BackgroundSha256::new(uses_thread), 0);
             for half in data.chunks(data.len() / 2 + 1) {
                 half.chunks(size).for_each(|bytes| hasher.update(bytes));
                 len += half.len();
-                assert_eq!(hasher.sum(), Sha256Sum::of(&data[..len]), "{size}");
+                assert_eq!(hasher.sum(), Sha256Sum::of(&data[..len]), "{size}, {uses_thread}");
             }
         }
     }
