@@ -4,7 +4,8 @@
 use std::{
     collections::VecDeque,
     io::{self, BufRead, Read},
-    sync::mpsc::{Receiver, SyncSender, sync_channel},
+    mem,
+    sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel},
     thread,
 };
 
@@ -33,12 +34,14 @@ pub type Readers<'a, 'o> = &'a mut dyn Iterator<Item = (&'o Object, ObjectReader
 /// any to its end.
 pub fn read_ahead<'o, T>(objects: &[&'o Object], body: impl FnOnce(Readers<'_, 'o>) -> T) -> T {
     let (sender, receivers) = sync_channel(MAX_OBJECTS_AHEAD);
+    let (give_back, spare) = channel();
     thread::scope(|scope| {
-        scope.spawn(move || send_objects(objects, &sender));
+        scope.spawn(move || send_objects(objects, &sender, &spare));
         // When the iterator is dropped, the thread's next send fails, and it ends.
         body(&mut objects.iter().map(move |object| {
             let reader = ObjectReader {
                 chunks: receivers.recv().ok(),
+                give_back: give_back.clone(),
                 chunk: Vec::new(),
                 used: 0,
                 done: false,
@@ -48,7 +51,7 @@ pub fn read_ahead<'o, T>(objects: &[&'o Object], body: impl FnOnce(Readers<'_, '
     })
 }
 
-fn send_objects(objects: &[&Object], receivers: &SyncSender<Receiver<Chunk>>) {
+fn send_objects(objects: &[&Object], receivers: &SyncSender<Receiver<Chunk>>, spare: &Receiver<Vec<u8>>) {
     let mut sources = objects.iter().map(|object| (object.compression, (object.open)()));
     let mut opened = VecDeque::new();
     loop {
@@ -62,16 +65,21 @@ fn send_objects(objects: &[&Object], receivers: &SyncSender<Receiver<Chunk>>) {
             return;
         }
         let decoder = source.and_then(|source| Decoder::new(compression, source));
-        let end = decoder.and_then(|decoder| send_chunks(decoder, &sender));
+        let end = decoder.and_then(|decoder| send_chunks(decoder, &sender, spare));
         // The reader may be gone.
         let _ = sender.send(end.map(|()| Vec::new()));
     }
 }
 
-/// Sends the bytes until they end, or until the reader is gone.
-fn send_chunks(mut source: impl Read, sender: &SyncSender<Chunk>) -> io::Result<()> {
+/// Sends the bytes until they end, or until the reader is gone. `spare` has the buffers of chunks that were read.
+fn send_chunks(
+    mut source: impl Read,
+    sender: &SyncSender<Chunk>,
+    spare: &Receiver<Vec<u8>>,
+) -> io::Result<()> {
     loop {
-        let mut chunk = vec![0; CHUNK];
+        let mut chunk = spare.try_recv().unwrap_or_default();
+        chunk.resize(CHUNK, 0);
         match source.read(&mut chunk) {
             Ok(count) => chunk.truncate(count),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -88,6 +96,8 @@ fn send_chunks(mut source: impl Read, sender: &SyncSender<Chunk>) -> io::Result<
 pub struct ObjectReader {
     /// `None` if the thread has died.
     chunks: Option<Receiver<Chunk>>,
+    /// Returns buffers to the thread. A new one has to be zeroed, and often has to get its pages from the kernel.
+    give_back: Sender<Vec<u8>>,
     chunk: Vec<u8>,
     used: usize,
     done: bool,
@@ -97,7 +107,12 @@ impl BufRead for ObjectReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         if self.used == self.chunk.len() && !self.done {
             let next = self.chunks.as_ref().and_then(|chunks| chunks.recv().ok());
-            self.chunk = next.ok_or_else(|| io::Error::other("the reading thread ended early"))??;
+            let next = next.ok_or_else(|| io::Error::other("the reading thread ended early"))??;
+            let buffer = mem::replace(&mut self.chunk, next);
+            if !buffer.is_empty() {
+                // The thread may have ended.
+                let _ = self.give_back.send(buffer);
+            }
             self.used = 0;
             self.done = self.chunk.is_empty();
         }
@@ -161,5 +176,16 @@ mod tests {
                 assert!(bytes == vec![byte; CHUNK], "object {byte}");
             }
         });
+    }
+
+    #[test]
+    fn a_buffer_that_is_used_again_has_only_new_bytes() {
+        let (give_back, spare) = channel();
+        give_back.send(vec![1; CHUNK]).unwrap();
+        give_back.send(vec![1; 3]).unwrap();
+        let (sender, chunks) = sync_channel(MAX_CHUNKS_AHEAD);
+        send_chunks(b"ab".as_slice().chain(&b"cdefg"[..]), &sender, &spare).unwrap();
+        let sent: Vec<_> = chunks.try_iter().map(Result::unwrap).collect();
+        assert_eq!(sent, [b"ab".to_vec(), b"cdefg".to_vec()]);
     }
 }
