@@ -278,7 +278,7 @@ spec:
                         day as 24h)
                       rule: self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')
                   fullSnapshotSchedule:
-                    description: "When full snapshots are taken. Default: `0 */1 * * *`, every hour. Ranges may wrap, like `22-4`."
+                    description: "When full snapshots are taken. Default: every hour, at the minute in `status.defaultSchedules`, or else at minute 0. Ranges may wrap, like `22-4`."
                     maxLength: 128
                     type: string
                     x-kubernetes-validations:
@@ -1678,7 +1678,7 @@ spec:
                     description: "Whether a member with a large database restarts its etcd before it is defragmented, so that its clients move to the others instead of waiting. Default: true, but false with `clientUrlTls` and without `enableGRPCGateway`, where a restart fails the requests that are under way."
                     type: boolean
                   defragmentationSchedule:
-                    description: "When members are defragmented, one after the other, the leader last, if that reclaims space. Default: `0 0 */3 * *`."
+                    description: "When members are defragmented, one after the other, the leader last, if that reclaims space. Default: every third day, at the time in `status.defaultSchedules`, or else `0 0 */3 * *`."
                     maxLength: 128
                     type: string
                     x-kubernetes-validations:
@@ -2303,7 +2303,8 @@ spec:
                   timeWindow:
                     description: >-
                       Each day, pods may be replaced in this time because Druid itself was updated.
-                      Without it, they are replaced with the next change of the spec, or on request.
+                      Without it, they are replaced with the next change of the spec, or on request. The
+                      defragmentations of `status.defaultSchedules` begin in this time too.
                     properties:
                       begin:
                         description: Hours, minutes, seconds and the time zone UTC, like `220000+0000`.
@@ -4235,7 +4236,7 @@ spec:
               message: "can't be added to an Etcd that exists: create a new Etcd that joins the existing cluster"
               rule: "!has(self.etcd.bootstrapWithExistingCluster) || has(oldSelf.etcd.bootstrapWithExistingCluster)"
           status:
-            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `scaleSelector`, `memberRefs`, `intendedMembers`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`, `takeoverAwaitsUpgradeConsent`, `retained`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
+            description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `scaleSelector`, `memberRefs`, `intendedMembers`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`, `takeoverAwaitsUpgradeConsent`, `retained`, `defaultSchedules`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
             properties:
               awakeReplicas:
                 description: >-
@@ -4522,6 +4523,22 @@ spec:
                 description: Pods of the current revision.
                 format: int32
                 type: integer
+              defaultSchedules:
+                description: >-
+                  The schedules that apply where the spec names none. Without them, the Etcd has
+                  the defaults that all Etcds share.
+                properties:
+                  defragmentation:
+                    description: >-
+                      The default of `spec.etcd.defragmentationSchedule`. It follows
+                      `spec.maintenance.timeWindow`.
+                    maxLength: 128
+                    type: string
+                  fullSnapshot:
+                    description: The default of `spec.backup.fullSnapshotSchedule`.
+                    maxLength: 128
+                    type: string
+                type: object
               defragmentation:
                 description: The last defragmentation by schedule or by size.
                 properties:
