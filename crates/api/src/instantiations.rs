@@ -13,7 +13,7 @@ use k8s_openapi::api::{
 };
 use kube::{
     Resource,
-    core::{DeserializeGuard, ObjectList, WatchEvent},
+    core::{DeserializeGuard, ObjectList},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
@@ -42,11 +42,16 @@ pub fn instantiate() {
     black_box(serde_saphyr::from_str::<Map<String, Value>> as fn(_) -> _);
 }
 
-/// What kube's client needs for requests and watches, and the conversions from and to a `Value`.
+/// How the controllers decode the objects of their watches.
+fn from_borrowed<K: DeserializeOwned>(json: &Value) -> serde_json::Result<K> {
+    K::deserialize(json)
+}
+
+/// What kube's client needs for requests, and the conversions from and to a `Value`.
 fn kind<K: Resource + Clone + Serialize + DeserializeOwned>() {
     black_box(serde_json::from_str::<ObjectList<K>> as fn(_) -> _);
     black_box(serde_json::from_str::<ObjectList<DeserializeGuard<K>>> as fn(_) -> _);
-    black_box(serde_json::from_str::<WatchEvent<DeserializeGuard<K>>> as fn(_) -> _);
+    black_box(from_borrowed::<K> as fn(_) -> _);
     black_box(serde_json::from_value::<K> as fn(_) -> _);
     black_box(serde_json::to_value::<K> as fn(_) -> _);
     black_box(serde_json::to_vec::<K> as fn(_) -> _);

@@ -19,6 +19,7 @@
 
 mod budget;
 mod compression;
+mod decoding;
 mod listing;
 mod storage;
 
@@ -29,7 +30,7 @@ use api::{
     member_record,
     v1alpha1::{Etcd, EtcdMember},
 };
-use futures::{Stream, StreamExt as _, stream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
     Api, Resource, ResourceExt as _,
@@ -39,8 +40,11 @@ use kube::{
 use service::health::Readiness;
 use tracing::warn;
 
-use self::listing::{Listing, Triggers};
 pub use self::storage::{Cache, Cacheable, Storage, Writer};
+use self::{
+    decoding::Watched,
+    listing::{Listing, Triggers},
+};
 use crate::reconcile::Guarded;
 
 /// Objects in one page of a listing. A page is decoded as a whole, which takes 100 KB for each pod. The allocator can't
@@ -171,7 +175,8 @@ where
     }
     let (reader, readiness) = (cache.clone(), readiness.clone());
     let watches = apis.into_iter().enumerate().map(move |(index, api)| {
-        watcher(api, config.clone())
+        watcher(Watched::<K>::api(api), config.clone())
+            .map_ok(Watched::<K>::guarded)
             .default_backoff()
             .modify(move |object| trim_guarded(object, trim))
             .map(move |event| (index, event))
@@ -215,10 +220,8 @@ pub fn trim_last_applied<K: Resource>(object: &mut K) {
     });
 }
 
-/// Removes the managed fields, and applies `trim`. The class stays whatever `trim` removes, because it decides whether
-/// the object is reconciled at all.
+/// Applies `trim`. The class stays whatever `trim` removes, because it decides whether the object is reconciled at all.
 fn trim_guarded<K: Resource + 'static>(object: &mut Guarded<K>, trim: fn(&mut K)) {
-    object.meta_mut().managed_fields = None;
     if let Ok(object) = &mut object.0 {
         let class = labels::class_of(object).to_owned();
         trim(object);
