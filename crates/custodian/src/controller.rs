@@ -33,7 +33,8 @@ use operator::{
     Context,
     apply::{ApplyError, Change},
     cache::{
-        Cache, everything, managed, managed_component, trim_last_applied, watch, watch_changes, watch_trimmed,
+        Cache, everything, in_own_task, managed, managed_component, trim_last_applied, watch, watch_changes,
+        watch_trimmed,
     },
     reconcile::{Guarded, Reconciler},
 };
@@ -92,7 +93,7 @@ pub async fn run(context: Context, config: Config) -> anyhow::Result<()> {
     context.metrics.registry.register(|registry| {
         registry.register_collector(Box::new(collector));
     });
-    let lease_stream = observed_by(Arc::clone(&heartbeats), lease_stream, leases.clone());
+    let lease_stream = in_own_task(observed_by(Arc::clone(&heartbeats), lease_stream, leases.clone()));
     let controller = Controller::for_stream(etcd_stream, etcds)
         .watches_stream(member_stream, |member| etcd_of(&member, labels::OWNED_BY))
         .watches_stream(pod_stream, |pod| etcd_of(&pod, labels::PART_OF))

@@ -23,14 +23,14 @@ mod decoding;
 mod listing;
 mod storage;
 
-use std::sync::Arc;
+use std::{future::ready, sync::Arc};
 
 use api::{
     labels::{self, COMPONENT, MANAGED_BY, MANAGED_BY_VALUE, PART_OF},
     member_record,
     v1alpha1::{Etcd, EtcdMember},
 };
-use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, channel::mpsc, stream};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{
     Api, Resource, ResourceExt as _,
@@ -212,6 +212,18 @@ where
     (reader, triggers)
 }
 
+/// Polls a watch in a task of its own, for a kind whose changes seldom trigger a reconcile, such as Leases.
+///
+/// Controllers run on the main thread, and connections on the runtime's workers. Without this, each event is handed
+/// from one thread to the other, and has all controllers of the process polled.
+pub fn in_own_task<K: Cacheable>(changes: impl Objects<K>) -> impl Objects<K> {
+    let (sender, receiver) = mpsc::channel::<Result<Guarded<K>, watcher::Error>>(0);
+    let (task, handle) = changes.map(Ok).forward(sender).remote_handle();
+    tokio::spawn(task);
+    // The handle ends the task when it is dropped. It also passes a panic on, or the cache would silently go stale.
+    receiver.chain(handle.into_stream().filter_map(|_| ready(None)))
+}
+
 /// For [`watch_trimmed`]: removes the copy of the manifest that `kubectl apply` keeps in an annotation.
 pub fn trim_last_applied<K: Resource>(object: &mut K) {
     object.meta_mut().annotations.take_if(|annotations| {
@@ -328,7 +340,7 @@ mod tests {
 
     /// Polls a watch, which fills its cache.
     fn poll<K: Send + 'static>(stream: impl Stream<Item = Result<K, watcher::Error>> + Send + 'static) {
-        tokio::spawn(stream.for_each(|_| std::future::ready(())));
+        tokio::spawn(stream.for_each(|_| ready(())));
     }
 
     #[tokio::test]
@@ -399,6 +411,23 @@ mod tests {
             ["3", "4"],
             "this controller has created it"
         );
+    }
+
+    #[tokio::test]
+    async fn a_watch_in_its_own_task_passes_on_the_same_changes() {
+        let readiness = Readiness::default();
+        let (service, server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
+        let api = vec![Api::all(Client::new(service, "default"))];
+        let (_store, stream): (Cache<ConfigMap>, _) = watch_changes(api, everything(), &readiness, data);
+        assert_eq!(versions(server, in_own_task(stream), 3).await, ["1", "3", "4"]);
+    }
+
+    #[tokio::test]
+    #[should_panic(expected = "a bug in the filter")]
+    async fn a_panic_in_the_task_of_a_watch_is_passed_on() {
+        let broken = stream::iter([()])
+            .map(|()| -> Result<Guarded<ConfigMap>, watcher::Error> { panic!("a bug in the filter") });
+        in_own_task(broken).count().await;
     }
 
     /// The versions of the first objects in the stream, of one that is changed twice and deleted.

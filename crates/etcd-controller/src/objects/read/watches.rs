@@ -55,7 +55,11 @@ pub(crate) fn watches(context: &Context) -> (Controller<Guarded<Etcd>>, Caches) 
         network_policies: owned!(ResourceExt::resource_version),
         stateful_sets: owned!(ResourceExt::resource_version),
         // Members renew their Leases every few seconds. Only what they record there matters, and deletions.
-        leases: owned!(watched_part_of_lease),
+        leases: {
+            let (store, changed) = cache::watch_children(context.watched(), readiness, watched_part_of_lease);
+            controller = controller.owns_stream(cache::in_own_task(changed));
+            store
+        },
         members: {
             let (store, changed) =
                 cache::watch_children(context.watched(), readiness, watched_part_of_member);
