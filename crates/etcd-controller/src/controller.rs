@@ -54,12 +54,15 @@ impl EtcdController {
         self.executor.druid_ca.forget(etcd);
     }
 
-    /// Whether the cached StatefulSet or ConfigMap is older than what this controller has written.
+    /// Whether the cached Etcd, StatefulSet or ConfigMap is older than what this controller has written.
     ///
-    /// These two objects record how far a change has come. A plan that is based on a stale read of them would undo the
-    /// last step.
+    /// The last two record how far a change has come. A plan that is based on a stale read of them would undo the last
+    /// step. An Etcd without its last status looks as if its spec were new, so the requests for that would be repeated.
     async fn has_stale_cache(&self, etcd: &Etcd) -> bool {
         let applier = &self.context.applier;
+        if applier.is_stale(etcd).await {
+            return true;
+        }
         if let Some(set) = self.caches.stateful_set(etcd)
             && applier.is_stale(&*set).await
         {

@@ -223,6 +223,21 @@ async fn an_etcd_is_created_with_one_request_for_each_object() {
 }
 
 #[tokio::test]
+async fn an_etcd_that_lacks_its_last_status_causes_no_request() {
+    let server = Server::new();
+    server.put::<Etcd>(etcd("main", 3));
+    let controller = controller(&server, Config::default(), Arc::default()).await;
+    let mut stale: Etcd = server.get("main").unwrap();
+    controller.reconcile(Arc::new(stale.clone())).await.unwrap();
+    // This server counts no versions, so the copy gets an earlier one.
+    stale.metadata.resource_version = Some("0".to_owned());
+    server.clear_requests();
+    let action = controller.reconcile(Arc::new(stale)).await.unwrap();
+    assert_ne!(action, Action::await_change());
+    assert!(server.requests().is_empty(), "{:?}", server.requests());
+}
+
+#[tokio::test]
 async fn secrets_are_read_once_for_reconciles_that_follow_each_other() {
     let server = Server::new();
     let mut manifest = etcd("main", 1);

@@ -301,9 +301,11 @@ impl Applier {
         });
         let api = Api::<K>::namespaced(self.client.clone(), &object.namespace_any());
         let params = PatchParams::apply(self.manager).force();
-        api.patch_status(&name, &params, &Patch::Apply(&patch))
+        let stored = api
+            .patch_status(&name, &params, &Patch::Apply(&patch))
             .await
             .map_err(|source| ApplyError::request(object, source))?;
+        self.writes.record(&stored);
         Ok(Change::Updated)
     }
 }
