@@ -24,21 +24,21 @@ use api::{
     labels::{self, finalizer},
     member_record::Record,
     names,
-    v1alpha1::{Condition, Etcd, EtcdMember},
+    v1alpha1::{Condition, Etcd},
 };
 use kube::{
-    Api, Client, Resource as _, ResourceExt as _,
+    Api, Client, Resource, ResourceExt as _,
     api::{DeleteParams, ListParams, PropagationPolicy},
-    runtime::controller::Action,
+    runtime::{controller::Action, reflector::ObjectRef},
 };
 use operator::{RequestError, cache::Cache, children, finalizers, reconcile::Guarded, request_error};
 use service::{clock, error_chain};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::{
     execute::{actions::foreign_voters, snapshot::required_store},
-    model::error::ReconcileError,
+    model::{error::ReconcileError, ownership::has_finalizer},
     objects::{
         context::StepContext,
         diagnose::{Diagnosis, diagnose},
@@ -52,9 +52,9 @@ use crate::{
 const RECHECK_AFTER: Duration = Duration::from_secs(30);
 /// How often terminating pods without a StatefulSet are checked: no watch reports when they are gone.
 const TERMINATION_INTERVAL: Duration = Duration::from_secs(2);
-/// How long to wait for the caches to show a deletion. Each object that disappears triggers a reconcile, which
-/// would otherwise delete the others again.
-const CACHE_DELAY: Duration = Duration::from_millis(50);
+/// The longest wait for a cache to show a step of the deletion, and how often the cache is read meanwhile.
+const MAX_CACHE_DELAY: Duration = Duration::from_secs(1);
+const CACHE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The finalizer with which Kubernetes keeps an object after `--cascade=orphan`, until its children are orphaned.
 const ORPHAN_FINALIZER: &str = "orphan";
@@ -86,7 +86,14 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
             report(ctx, etcd, &ReconcileOutcome::Deleting, &Diagnosis::default()).await;
             // In the foreground, the StatefulSet exists until its pods are gone.
             children::delete_with(ctx.client(), &*set, PropagationPolicy::Foreground).await?;
-            sleep(CACHE_DELAY).await;
+            wait_for_cache(|| {
+                ctx.caches
+                    .stateful_sets
+                    .get(&namespace, &name)
+                    .iter()
+                    .all(is_terminating)
+            })
+            .await;
         } else if time_since_deletion(etcd) >= RECHECK_AFTER {
             // The pods take unusually long to terminate, so report why.
             report(
@@ -101,7 +108,6 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
     }
     let members = ctx.caches.etcd_members_of(etcd);
     let leases = ctx.caches.record_leases_of(etcd);
-    let is_terminating = |member: &Arc<Guarded<EtcdMember>>| member.meta().deletion_timestamp.is_some();
     let are_deleted = members.iter().all(is_terminating) && leases.is_empty();
     if !are_deleted && delete_orphaned_pods(ctx.client(), etcd).await? {
         return Ok(Action::requeue(TERMINATION_INTERVAL));
@@ -113,7 +119,7 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
         }
         if !members.iter().all(is_terminating) {
             delete_etcd_members(ctx.client(), etcd).await?;
-            sleep(CACHE_DELAY).await;
+            wait_for_cache(|| ctx.caches.etcd_members_of(etcd).iter().all(is_terminating)).await;
         }
         return Ok(Action::requeue(RECHECK_AFTER));
     }
@@ -139,6 +145,19 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
     remove_finalizers(ctx, etcd).await?;
     info!("deleted; backups stay");
     Ok(Action::await_change())
+}
+
+fn is_terminating<K: Resource>(object: &Arc<Guarded<K>>) -> bool {
+    object.meta().deletion_timestamp.is_some()
+}
+
+/// Waits until a cache shows a step of the deletion. Each object that disappears triggers a reconcile, which would
+/// otherwise repeat the step's requests. That does no harm, so the wait is limited.
+async fn wait_for_cache(shows_step: impl Fn() -> bool) {
+    let deadline = Instant::now() + MAX_CACHE_DELAY;
+    while !shows_step() && Instant::now() < deadline {
+        sleep(CACHE_INTERVAL).await;
+    }
 }
 
 /// Returns why the backups may not have the data, in which case the claims are kept. `None` if the backups were ready
@@ -179,7 +198,15 @@ async fn report(ctx: StepContext<'_>, etcd: &Etcd, outcome: &ReconcileOutcome, d
 async fn remove_finalizers(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), RequestError> {
     release_secrets(ctx, etcd).await?;
     let removed = finalizers::remove(ctx.client(), etcd, finalizer::DRUID).await;
-    removed.map(drop).map_err(request_error("remove the finalizer"))
+    removed.map_err(request_error("remove the finalizer"))?;
+    wait_for_cache(|| !has_cached_finalizer(ctx, etcd)).await;
+    Ok(())
+}
+
+fn has_cached_finalizer(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
+    let reference = ObjectRef::new(&etcd.name_any()).within(&etcd.namespace_any());
+    let cached = ctx.caches.etcds.get(&reference);
+    cached.is_some_and(|cached| cached.uid() == etcd.uid() && cached.0.as_ref().is_ok_and(has_finalizer))
 }
 
 /// Whether the Etcd was deleted with `--cascade=orphan`. Kubernetes may have orphaned the children and removed its
@@ -245,4 +272,26 @@ async fn delete_etcd_members(client: &Client, etcd: &Etcd) -> Result<(), Request
     info!("deleting the EtcdMembers");
     let deleted = api.delete_collection(&DeleteParams::background(), &of_etcd).await;
     deleted.map(drop).map_err(request_error("delete the EtcdMembers"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_lasts_as_long_as_the_cache_lags_but_is_limited() {
+        let short = 20 * CACHE_INTERVAL;
+        for (lag, expected) in [
+            (Duration::ZERO, Duration::ZERO),
+            (short, short),
+            (Duration::MAX, MAX_CACHE_DELAY),
+        ] {
+            let begin = Instant::now();
+            wait_for_cache(|| begin.elapsed() >= lag).await;
+            assert!(
+                begin.elapsed().abs_diff(expected) <= 2 * CACHE_INTERVAL,
+                "{lag:?}"
+            );
+        }
+    }
 }
