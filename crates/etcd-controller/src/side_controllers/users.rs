@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! - The list comes from the API server, and never from a cache. A user that is missing from it loses its access.
+//! - The steward's list comes from the API server, and never from a cache. A missing user loses its access.
 //! - A user whose Secret can't be written stays in the list, so that one fault locks nobody out.
 //!
 //! # Example
@@ -330,15 +330,18 @@ impl UsersOfEtcd {
 
     /// Lists the Etcd's users from the API server. A stale cache could lack one, which would then lose its access.
     async fn list(&self, etcd: &Etcd) -> Result<Vec<EtcdUser>, Fault> {
-        let (api, all) = (
-            beside::<EtcdUser>(&self.context.client, etcd),
-            ListParams::default(),
-        );
-        let mut users = api
-            .list(&all)
-            .await
-            .map_err(request_error("list the EtcdUsers"))?
-            .items;
+        let mut users: Vec<EtcdUser> = if etcd.meta().deletion_timestamp.is_some() {
+            // No steward gets this list, because the Etcd is `unavailable`. The users only get a status.
+            let cached = self.users.state_filter(|user| is_user_of(user, etcd));
+            cached
+                .iter()
+                .filter_map(|user| user.0.as_ref().ok().cloned())
+                .collect()
+        } else {
+            let api = beside::<EtcdUser>(&self.context.client, etcd);
+            let listed = api.list(&ListParams::default()).await;
+            listed.map_err(request_error("list the EtcdUsers"))?.items
+        };
         users.retain(|user| {
             user.spec.etcd_name == etcd.name_any() && user.meta().deletion_timestamp.is_none()
         });
