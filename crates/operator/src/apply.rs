@@ -178,6 +178,12 @@ impl Applier {
         }
     }
 
+    /// Applies an object that a read has just found absent, and returns it as it is stored.
+    pub async fn apply_absent<K: Applicable>(&self, wanted: &K) -> Result<K, ApplyError> {
+        let patch = applied_state(wanted)?;
+        self.patch(wanted, &patch).await
+    }
+
     /// Creates or updates the object unless `live`, the cached object, already contains what is wanted.
     /// Fields of other managers stay, unless they are wanted here: the apply is forced.
     pub async fn apply<K: Applicable>(&self, wanted: &K, live: Option<&K>) -> Result<Change, ApplyError> {

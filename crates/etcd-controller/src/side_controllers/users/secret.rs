@@ -188,17 +188,16 @@ impl<'a> Secrets<'a> {
         }
         add(&mut data, own);
         secret.data = Some(data);
-        apply_secret(self.context, &secret, existing.as_ref()).await?;
-        let stored = match existing {
-            Some(existing) => Some(existing),
-            None => get(&self.context.client, self.etcd, &secret.name_any()).await?,
+        let stored = if let Some(existing) = existing {
+            apply_secret(self.context, &secret, Some(&existing)).await?;
+            existing
+        } else {
+            let created = self.context.applier.apply_absent(&secret).await;
+            created.map_err(ChildError::from)?
         };
-        let version = stored
-            .as_ref()
-            .and_then(|stored| stored.metadata.resource_version.clone());
-        self.versions.note(self.etcd, &secret.name_any(), version);
-        self.written
-            .extend(stored.and_then(|stored| stored.owner_ref(&())));
+        self.versions
+            .note(self.etcd, &secret.name_any(), stored.resource_version());
+        self.written.extend(stored.owner_ref(&()));
         Ok(())
     }
 }
