@@ -41,6 +41,10 @@ use crate::{
     snapshot::{ManifestError, checked_metadata},
 };
 
+/// About so many old deltas are listed at a time, of at most so many chains.
+const BATCH: usize = 20_000;
+const MAX_CHAINS: usize = 50;
+
 /// Reads the numbers of keys from a store, and caches them between comparisons.
 #[derive(Debug, Default)]
 pub struct KeyCountReader {
@@ -65,6 +69,7 @@ impl KeyCountReader {
         self.retain_listed(&listing);
         let fulls = self.count_fulls(store, &listing).await?;
         let mut spans = HashMap::new();
+        let mut old: Option<Listing> = None;
         loop {
             let span = match compare(&fulls, |span| spans.get(&span).copied()) {
                 Ok(verdicts) => return Ok(fulls.into_iter().zip(verdicts).collect()),
@@ -75,11 +80,19 @@ impl KeyCountReader {
                 end: span.after,
             };
             for chain in chains_of(span, &fulls) {
-                // The delta that spans a full snapshot begins before it.
-                let changes = if listing.omitted.has_deltas_between(chain.after - 1, chain.to) {
-                    self.of_old_chain(store, manifests, rules, chain).await?
-                } else {
+                let changes = if !listing.omitted.may_have_deltas(chain.after, chain.to) {
                     self.key_changes(store, &listing, chain).await?
+                } else if let Some(changes) = self.old_chains.get(&chain) {
+                    *changes
+                } else {
+                    if old
+                        .as_ref()
+                        .is_none_or(|old| old.omitted.may_have_deltas(chain.after, chain.to))
+                    {
+                        old = Some(list_old(store, &listing, manifests, rules, chain).await?);
+                    }
+                    self.of_old_chain(store, old.as_ref().unwrap_or(&listing), chain)
+                        .await?
                 };
                 sum.net += changes.net;
                 if sum.end >= chain.after {
@@ -102,23 +115,10 @@ impl KeyCountReader {
     async fn of_old_chain(
         &mut self,
         store: &Arc<SnapshotStore>,
-        manifests: &ManifestIndex,
-        rules: &Rules,
+        listing: &Listing,
         chain: Span,
     ) -> Result<KeyChanges> {
-        if let Some(changes) = self.old_chains.get(&chain) {
-            return Ok(*changes);
-        }
-        let extent = Extent {
-            periods: vec![(Point::Revision(chain.after), Point::Revision(chain.to - 1))],
-            is_routine: true,
-            ..Extent::default()
-        };
-        let listing = store.list_excerpt(&extent).await?.with_all_fulls();
-        let mut manifests = manifests.clone();
-        manifests.refresh(store, &listing).await?;
-        let listing = usable(&listing, &manifests, rules);
-        let changes = self.key_changes(store, &listing, chain).await?;
+        let changes = self.key_changes(store, listing, chain).await?;
         self.deltas
             .retain(|(_, part), _| part.to <= chain.after || chain.to <= part.after);
         self.old_chains.insert(chain, changes);
@@ -226,6 +226,37 @@ impl KeyCountReader {
         self.deltas.insert(key, net);
         Ok(net)
     }
+}
+
+/// Lists a chain that `newest` leaves out, and as many of the next ones as make a batch, if they are as long as the newest.
+async fn list_old(
+    store: &SnapshotStore,
+    newest: &Listing,
+    manifests: &ManifestIndex,
+    rules: &Rules,
+    chain: Span,
+) -> Result<Listing> {
+    let (fulls, deltas): (Vec<_>, Vec<_>) = newest
+        .snapshots
+        .iter()
+        .partition(|stored| stored.name.kind == SnapshotKind::Full);
+    let later = fulls
+        .iter()
+        .map(|full| full.name.last_revision)
+        .filter(|revision| *revision > chain.to);
+    let end = later.take(BATCH / deltas.len().max(BATCH / MAX_CHAINS)).last();
+    let extent = Extent {
+        periods: vec![(
+            Point::Revision(chain.after),
+            Point::Revision(end.unwrap_or(chain.to) - 1),
+        )],
+        is_routine: true,
+        ..Extent::default()
+    };
+    let listing = store.list_excerpt(&extent).await?.with_all_fulls();
+    let mut manifests = manifests.clone();
+    manifests.refresh(store, &listing).await?;
+    Ok(usable(&listing, &manifests, rules))
 }
 
 fn usable(listing: &Listing, manifests: &ManifestIndex, rules: &Rules) -> Listing {

@@ -20,7 +20,6 @@ mod encryption;
 pub mod ending;
 mod environment;
 mod error;
-mod excerpt;
 mod gcs;
 pub mod lineage;
 mod listing;
@@ -55,13 +54,15 @@ pub use crate::{
     encryption::Encryption,
     environment::Environment,
     error::{Error, ErrorKind, Result},
-    excerpt::{Extent, MIN_REVISION_BUMP, Omitted, Point},
-    listing::{Chunk, Layout, Listing, OrphanedManifest, StoredSnapshot, UnknownObject},
+    listing::{Chunk, Layout, Listing, Omitted, OrphanedManifest, StoredSnapshot, UnknownObject},
     manifest_index::ManifestIndex,
     name::SnapshotName,
     paths::{MAX_LISTED_OBJECTS, Paths},
     rate::MinimumRate,
     retry::RetryPolicy,
-    snapshot_store::SnapshotStore,
+    snapshot_store::{
+        SnapshotStore,
+        excerpt::{Extent, MIN_REVISION_BUMP, Point},
+    },
     store::{ByteStream, Immutability, ListedObject, Object, ObjectStore},
 };

@@ -1,11 +1,11 @@
 //! The contents of a store: snapshots, manifests, leftovers of chunked uploads, and unknown objects.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, mem, ops::Range};
 
+use etcd_storage::chain::SnapshotKind;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::{
-    excerpt::Omitted,
     manifest,
     name::{NameError, SnapshotName},
     store::{ListedObject, Object},
@@ -108,6 +108,44 @@ impl UnknownObject {
     }
 }
 
+/// The objects on a page of S3's listings.
+pub(crate) const PAGE: usize = 1000;
+/// The requests of an excerpt whose sections fit on a page each: three for all but the deltas, and two for those.
+const SECTIONS: usize = 5;
+
+/// What an [excerpt](crate::SnapshotStore::list_excerpt) leaves out.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Omitted {
+    /// Deltas whose first revision is in one of these ranges.
+    pub(crate) deltas: Vec<Range<i64>>,
+    /// The full snapshots of the other chains. They are known, but a reader that had them would read all their manifests.
+    pub(crate) fulls: Vec<StoredSnapshot>,
+    /// Whether the store was too large to be listed on one page.
+    pub(crate) is_large: bool,
+}
+
+impl Omitted {
+    /// Whether a delta that is left out may have a revision after `after`, up to `to`. One that spans `after` begins before.
+    pub fn may_have_deltas(&self, after: i64, to: i64) -> bool {
+        let overlaps = |starts: &Range<i64>| starts.start <= to && after < starts.end;
+        after < to && self.deltas.iter().any(overlaps)
+    }
+
+    /// Whether a snapshot that is left out may have one of the revisions `from` to `to`.
+    pub fn may_have(&self, from: i64, to: i64) -> bool {
+        let has_revision = |full: &StoredSnapshot| (from..=to).contains(&full.name.last_revision);
+        self.may_have_deltas(from - 1, to) || self.fulls.iter().any(has_revision)
+    }
+
+    pub(crate) fn has_delta(&self, name: &SnapshotName) -> bool {
+        name.kind == SnapshotKind::Delta
+            && self
+                .deltas
+                .iter()
+                .any(|starts| starts.contains(&name.start_revision))
+    }
+}
+
 /// Everything below the store's `v2/` and `v1/`, except what is `omitted`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
@@ -128,6 +166,20 @@ impl Listing {
             && self.orphaned_manifests.is_empty()
             && self.awaiting_manifest.is_empty();
         self.snapshots.is_empty() && others
+    }
+
+    /// This excerpt with the full snapshots of all chains.
+    #[must_use]
+    pub fn with_all_fulls(mut self) -> Self {
+        self.snapshots.extend(mem::take(&mut self.omitted.fulls));
+        self.snapshots.sort_by(|a, b| a.name.cmp(&b.name));
+        self
+    }
+
+    /// About how many requests this excerpt has cost. Each snapshot has a manifest.
+    pub fn requests(&self) -> usize {
+        let sections = if self.omitted.is_large { SECTIONS } else { 1 };
+        sections + 2 * (self.snapshots.len() + self.omitted.fulls.len()) / PAGE
     }
 
     /// All snapshots, including those that await their manifest.

@@ -87,7 +87,9 @@ impl<'a> Pages<'a> {
         let first = self.keys.first_from(self.prefix);
         Start {
             token: None,
-            after: first.filter(|first| *first != self.prefix).map(str::to_owned),
+            after: first
+                .filter(|first| *first != self.prefix && self.keys.may_skip)
+                .map(str::to_owned),
         }
     }
 
@@ -104,7 +106,7 @@ impl<'a> Pages<'a> {
         Ok(Some(Start {
             token: Some(token),
             // After an empty page, only the token leads on.
-            after: (next != last && self.empty == 0).then(|| next.to_owned()),
+            after: (next != last && self.empty == 0 && self.keys.may_skip).then(|| next.to_owned()),
         }))
     }
 
@@ -268,6 +270,6 @@ mod tests {
             .check(std::iter::repeat_n(key.as_str(), MAX_KEY_BYTES / key.len()))
             .unwrap();
         let error = pages.check(["l"]).unwrap_err();
-        assert!(error.to_string().contains("bytes of names"), "{error}");
+        assert!(error.to_string().contains("too long names"), "{error}");
     }
 }

@@ -1,8 +1,11 @@
 //! The paths that a listing is asked for, as ranges in the order in which stores list them.
 
-use std::ops::Range;
+use std::{ops::Range, time::Duration};
 
 pub use user_input::limits::MAX_LISTED_OBJECTS;
+
+/// How long a routine listing relies on what hardly changes.
+pub(crate) const RARELY: Duration = Duration::from_hours(1);
 
 /// Paths below the prefix of a store, such as `v2/<name>`.
 #[derive(Debug, Clone)]
@@ -13,6 +16,8 @@ pub struct Paths {
     pub(crate) limit: usize,
     /// Whether the bucket's settings may be those that were read up to an hour ago.
     pub(crate) is_routine: bool,
+    /// Whether the store may be asked to begin after a name. If not, it sends the unwanted names too.
+    pub(crate) may_skip: bool,
 }
 
 impl Paths {
@@ -26,6 +31,7 @@ impl Paths {
             ranges: Vec::new(),
             limit: MAX_LISTED_OBJECTS,
             is_routine: false,
+            may_skip: true,
         }
     }
 
@@ -60,6 +66,14 @@ impl Paths {
     /// Whether a listing has to include this path.
     pub fn contains(&self, path: &str) -> bool {
         self.first_from(path) == Some(path)
+    }
+
+    /// Whether a listing of `folder` would skip any of its paths.
+    pub(crate) fn skips_in(&self, folder: &str) -> bool {
+        let later = self.ranges.iter().map(|range| range.start.as_str());
+        later
+            .filter(|start| *start != folder)
+            .any(|start| start.starts_with(folder))
     }
 
     /// Whether any of these paths begins with `folder`.

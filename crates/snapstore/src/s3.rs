@@ -25,8 +25,7 @@ pub(crate) use self::client::Client;
 use crate::{
     bucket_client::{BucketClient, Location},
     error::{Error, ErrorKind, Result, if_found, if_permitted},
-    excerpt::RARELY,
-    paths::Paths,
+    paths::{Paths, RARELY},
     snapshot_store::lock,
     store::{ByteStream, Immutability, ListedObject, Object},
     transport::{download, headers::text, request::Request},

@@ -1,6 +1,8 @@
 //! The snapshots of one etcd cluster in an object store: their names, and a manifest beside each. The
 //! manifest is written after the snapshot, and verified before the snapshot is used.
 
+pub(crate) mod excerpt;
+
 use std::{
     collections::BTreeMap,
     io,
@@ -12,6 +14,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use jiff::Timestamp;
 
+use self::excerpt::{Extent, Point};
 use crate::{
     body::{Body, ManifestSource},
     config::StoreConfig,
@@ -19,7 +22,6 @@ use crate::{
     digest::{Digest, Hasher},
     encryption::{self, Encryption, Key},
     error::{Error, ErrorKind, Result},
-    excerpt::{self, Extent, Point},
     listing::{Layout, Listing, StoredSnapshot},
     manifest::{self, Attestation, Keyring, Manifest, SignaturePolicy, SnapshotMetadata},
     name::SnapshotName,
@@ -45,7 +47,7 @@ pub struct SnapshotStore {
     pending_manifests: Mutex<BTreeMap<SnapshotName, PendingManifest>>,
     /// Objects that earlier probes have left in the store, the oldest first. Locked during a probe.
     pub(crate) left_probes: tokio::sync::Mutex<Vec<LeftProbe>>,
-    pub(crate) excerpts: Mutex<excerpt::Memory>,
+    excerpts: Mutex<excerpt::Memory>,
 }
 
 /// The manifest of a snapshot that was uploaded.

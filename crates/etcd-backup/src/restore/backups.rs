@@ -27,13 +27,13 @@ use super::{
     rules::{Purpose, Rules},
 };
 use crate::{
-    catalog::{Catalog, ChainError, RestorePoint, UnreadManifests, UnusableSnapshot},
+    catalog::{Catalog, ChainError, RestorePoint, RevisionRange, UnreadManifests, UnusableSnapshot},
     snapshot::{Downloads, MAX_CONCURRENT_REQUESTS, ReadManifest},
     verify::{Verdict, Verification},
 };
 
 /// By this factor the margin of an excerpt grows when a plan needs more of the store.
-const WIDENING: usize = 8;
+const WIDENING: usize = 2;
 
 /// The backups in a store, as of one listing, under one set of rules. Remembers which snapshots turned out to be
 /// damaged. If the listing is an excerpt, and the way around damage may lead through what it leaves out, more is listed.
@@ -135,7 +135,10 @@ impl Backups {
     /// Whether the listing may leave out revisions for want of which a plan fails or gives data up.
     fn may_lack_snapshots(&self, planned: &Result<Plan, Refusal>) -> bool {
         let missing = match planned {
-            Ok(plan) => plan.lost,
+            // A later full snapshot only has the revision if its history wasn't compacted.
+            Ok(plan) => plan
+                .lost
+                .or_else(|| RevisionRange::new(plan.revision + 1, plan.full.stored.name.last_revision - 1)),
             Err(Refusal::NoChain {
                 cause: ChainError::Damaged(damage),
                 ..

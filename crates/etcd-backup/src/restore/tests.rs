@@ -447,14 +447,15 @@ async fn snapshots_of_another_etcd_leave_no_gap() {
     );
 }
 
-/// 60 chains of 20 deltas, with a revision and a second for each, are more than a page. The `empty` snapshots are damaged.
+/// 60 chains of 20 deltas are more than a page. A delta spans each full snapshot, and the times are a third of the revisions.
+/// The `empty` snapshots are damaged.
 fn large_store(empty: impl Fn(&SnapshotName) -> bool) -> (Arc<SnapshotStore>, tempfile::TempDir) {
     let folder = tempfile::tempdir().unwrap();
     std::fs::create_dir(folder.path().join("v2")).unwrap();
-    let deltas = (21..=1220).map(|at| format!("Incr-{at:08}-{at:08}-{at}"));
+    let deltas = (20..=1220).map(|at| format!("Incr-{:08}-{:08}-{at}", 3 * at - 1, 3 * at + 1));
     let fulls = (20..1220)
         .step_by(20)
-        .map(|at| format!("Full-00000000-{at:08}-{at}"));
+        .map(|at| format!("Full-00000000-{:08}-{at}", 3 * at));
     for name in deltas.chain(fulls) {
         let size = if empty(&name.parse().unwrap()) { 0 } else { 64 };
         std::fs::write(folder.path().join("v2").join(name), vec![0; size]).unwrap();
@@ -465,22 +466,23 @@ fn large_store(empty: impl Fn(&SnapshotName) -> bool) -> (Arc<SnapshotStore>, te
 
 #[tokio::test]
 async fn an_excerpt_gives_the_plan_of_the_whole_store() {
-    let is_full_in = |name: &SnapshotName, revisions: std::ops::Range<i64>| {
-        name.kind == SnapshotKind::Full && revisions.contains(&name.last_revision)
+    let is_full_in = |name: &SnapshotName, times: std::ops::Range<i64>| {
+        name.kind == SnapshotKind::Full && times.contains(&name.created_on.as_second())
     };
     let stores = [
         large_store(|_| false),
+        large_store(|name| is_full_in(name, 1200..1300)),
         large_store(|name| is_full_in(name, 400..1300)),
         large_store(|name| is_full_in(name, 0..1100)),
-        large_store(|name| is_full_in(name, 560..620) || [585, 1210].contains(&name.last_revision)),
+        large_store(|name| is_full_in(name, 560..620) || [585, 1210].contains(&name.created_on.as_second())),
     ];
     let time = |second| RestorePoint::Time(jiff::Timestamp::from_second(second).unwrap());
     let points = [
         RestorePoint::Latest,
         RestorePoint::Revision(5),
-        RestorePoint::Revision(610),
+        RestorePoint::Revision(1830),
         RestorePoint::Revision(5000),
-        RestorePoint::Snapshot("Incr-00000777-00000777-777".to_owned()),
+        RestorePoint::Snapshot("Incr-00002330-00002332-777".to_owned()),
         time(3),
         time(600),
         time(610),

@@ -14,8 +14,7 @@ use super::{
 };
 use crate::{
     chain::{self, Chain},
-    excerpt::Omitted,
-    listing::StoredSnapshot,
+    listing::{Omitted, StoredSnapshot},
     manifest_index::ManifestIndex,
 };
 
@@ -243,7 +242,7 @@ impl Planner<'_> {
             let revision = base.name.last_revision;
             let is_due = !(candidate.full.is_kept() && candidate.deltas.is_kept())
                 && protect(candidate.timeline, base).is_none();
-            if is_due && self.omitted.has_deltas_between(revision, next.max(revision + 1)) {
+            if is_due && self.omitted.may_have_deltas(revision, next.max(revision + 1)) {
                 let kept = Disposition::keep(Rule::DeltasUnlisted, None);
                 (candidate.full, candidate.deltas, has_kept) = (kept, kept, true);
             }

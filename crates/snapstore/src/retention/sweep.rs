@@ -17,10 +17,12 @@ use jiff::Timestamp;
 use super::{Decision, RetentionSummary, Rule, Rules, collect, plan};
 use crate::{
     error::Result,
-    excerpt::{Extent, Point},
     listing::{Listing, StoredSnapshot},
     manifest_index::ManifestIndex,
-    snapshot_store::SnapshotStore,
+    snapshot_store::{
+        SnapshotStore,
+        excerpt::{Extent, Point},
+    },
     store::ObjectStore,
 };
 

@@ -5,7 +5,7 @@
 use std::{
     net::IpAddr,
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -56,6 +56,8 @@ pub(crate) struct Client {
     features: Mutex<Features>,
     /// The bucket's settings, and when they were read.
     pub(super) immutability: Mutex<Option<(Immutability, Instant)>>,
+    /// Whether a listing can begin after any name, once that was tried.
+    pub(super) can_skip: OnceLock<bool>,
     /// Whether the provider isn't known to enforce `If-None-Match` when it accepts it.
     pub(super) may_ignore_conditions: bool,
     pub(super) rate: MinimumRate,
@@ -115,6 +117,7 @@ impl Client {
                 conditional: true,
             }),
             immutability: Mutex::default(),
+            can_skip: OnceLock::new(),
             may_ignore_conditions: config.provider != Provider::S3,
             rate: config.retry.rate,
         })

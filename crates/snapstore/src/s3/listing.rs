@@ -27,6 +27,9 @@ impl Client {
         versioned: bool,
         action: &str,
     ) -> Result<Vec<(Object, bool)>> {
+        let mut keys = keys.clone();
+        keys.may_skip = keys.skips_in(prefix) && self.can_skip(prefix, action).await?;
+        let keys = &keys;
         let versions = if versioned {
             if_permitted(
                 self.readable_versions(prefix, keys, action).await,
@@ -50,6 +53,32 @@ impl Client {
             .buffered(MAX_PARALLEL_REQUESTS)
             .try_collect()
             .await
+    }
+
+    /// Whether the server begins a listing after a name that no object has. Some ignore that name, and others list nothing,
+    /// which would look like a store without deltas. It is tried once, with the first two objects below `prefix`.
+    async fn can_skip(&self, prefix: &str, action: &str) -> Result<bool> {
+        if let Some(known) = self.can_skip.get() {
+            return Ok(*known);
+        }
+        let Some(first) = if_supported(self.first_keys(prefix, None, action).await)? else {
+            // With the first version of the API, each page begins after a name.
+            return Ok(*self.can_skip.get_or_init(|| true));
+        };
+        let [first, second, ..] = &first[..] else {
+            return Ok(false);
+        };
+        let between = format!("{first}!");
+        let after = if_supported(self.first_keys(prefix, Some(&between), action).await)?;
+        let skips = after.is_some_and(|keys| keys.first() == Some(second));
+        Ok(*self.can_skip.get_or_init(|| skips))
+    }
+
+    async fn first_keys(&self, prefix: &str, after: Option<&str>, action: &str) -> Result<Vec<String>> {
+        let mut query = vec![("list-type", "2"), ("prefix", prefix), ("max-keys", "2")];
+        query.extend(after.map(|key| ("start-after", key)));
+        let page: xml::ListObjects = xml::parse(&self.fetch(Request::query(query), action).await?, action)?;
+        Ok(page.contents.into_iter().map(|contents| contents.key).collect())
     }
 
     /// Lists the versions. Fails if that brings back deleted objects which the credentials may not read.

@@ -23,7 +23,7 @@ pub const MIN_REVISION_BUMP: i64 = 1_000_000_000;
 pub(super) const DELTA_SECTIONS: [&str; 2] = ["v2/Incr-", "v2/Manifest-Incr-"];
 /// A compaction may end after a later full snapshot of the same cluster was taken.
 const MAX_DISORDER: SignedDuration = SignedDuration::from_mins(10);
-/// The revisions of a chain that are listed at first, if they lie among omitted deltas.
+/// The revisions of a chain without an end that are listed at first, if they lie among omitted deltas.
 const FIRST_REACH: i64 = 1_000_000;
 const GROWTH: u8 = 8;
 
@@ -54,23 +54,58 @@ impl Window {
     }
 }
 
+/// Adjacent full snapshots of one cluster.
+pub(super) struct History {
+    /// Indices of the ascending full snapshots.
+    pub(super) fulls: Range<usize>,
+    /// `None` if their manifests name none.
+    pub(super) cluster: Option<String>,
+}
+
+impl History {
+    /// The last of the `fulls` that may lie within this history's newest chain. Those of other clusters, and those that were
+    /// taken by hand, don't end it. A restore does, and so does a takeover, which continues a history that names no cluster.
+    fn reach(&self, fulls: &[&StoredSnapshot], later: &[Self]) -> usize {
+        let ends_chain = |next: &&Self| {
+            let (before, first) = (&fulls[next.fulls.start - 1], &fulls[next.fulls.start]);
+            match &self.cluster {
+                _ if is_restored(before, first) => true,
+                Some(_) => next.cluster == self.cluster,
+                None => next.fulls.start == self.fulls.end && continues(before, first),
+            }
+        };
+        later
+            .iter()
+            .find(ends_chain)
+            .map_or(fulls.len(), |next| next.fulls.start)
+            - 1
+    }
+}
+
+fn is_restored(before: &StoredSnapshot, next: &StoredSnapshot) -> bool {
+    next.name.last_revision - before.name.last_revision >= MIN_REVISION_BUMP
+}
+
+fn continues(before: &StoredSnapshot, next: &StoredSnapshot) -> bool {
+    !is_restored(before, next) && before.name.created_on.duration_since(next.name.created_on) < MAX_DISORDER
+}
+
 /// The ranges of the ascending `fulls` within which the names show no restore, and no other cluster.
 pub(super) fn unbroken(fulls: &[&StoredSnapshot]) -> Vec<Range<usize>> {
-    let continues = |a: &&StoredSnapshot, b: &&StoredSnapshot| {
-        b.name.last_revision - a.name.last_revision < MIN_REVISION_BUMP
-            && a.name.created_on.duration_since(b.name.created_on) < MAX_DISORDER
-    };
     let mut end = 0;
     let range = |chunk: &[_]| {
         end += chunk.len();
         end - chunk.len()..end
     };
-    fulls.chunk_by(continues).map(range).collect()
+    fulls
+        .chunk_by(|before, next| continues(before, next))
+        .map(range)
+        .collect()
 }
 
 impl Selection {
-    /// `histories` are ranges of the ascending `fulls`.
-    pub(super) fn new(fulls: &[&StoredSnapshot], histories: &[Range<usize>], extent: &Extent) -> Self {
+    /// `fulls` are ascending.
+    pub(super) fn new(fulls: &[&StoredSnapshot], histories: &[History], extent: &Extent) -> Self {
         let by_revision = fulls.chunk_by(|a, b| a.name.last_revision == b.name.last_revision);
         let newest: Vec<_> = by_revision
             .map(|same| same[same.len() - 1].name.clone())
@@ -78,21 +113,22 @@ impl Selection {
         let revisions: Vec<_> = newest.iter().map(|name| name.last_revision).collect();
         let chain =
             |full: usize| revisions.partition_point(|revision| *revision < fulls[full].name.last_revision);
-        let (mut windows, mut near, margin) = (Vec::new(), HashSet::new(), extent.margin);
-        for history in histories {
+        let (mut windows, mut near) = (Vec::new(), HashSet::new());
+        let periods = extent.periods.iter().map(|(from, to)| (from, to, extent.margin));
+        let periods: Vec<_> = periods.chain([(&Point::Newest, &Point::Newest, 1)]).collect();
+        for (at, history) in histories.iter().enumerate() {
+            let (own, reach) = (&history.fulls, history.reach(fulls, &histories[at + 1..]));
             // The first full snapshot says since when the cluster can be restored.
-            near.insert(fulls[history.start].name.clone());
+            near.insert(fulls[own.start].name.clone());
             // The full snapshot with which the chain of a point begins.
-            let base = |point| history.clone().rfind(|full| is_before(&fulls[*full].name, point));
-            for (from, to) in extent.periods.iter().chain([&(Point::Newest, Point::Newest)]) {
-                let (from, to) = (
-                    base(from).unwrap_or(history.start),
-                    base(to).unwrap_or(history.start),
-                );
-                let around = &fulls[from.min(to).saturating_sub(margin)..fulls.len().min(to + margin + 1)];
+            let base = |point| own.clone().rfind(|full| is_before(&fulls[*full].name, point));
+            for &(from, to, margin) in &periods {
+                let (from, to) = (base(from).unwrap_or(own.start), base(to).unwrap_or(own.start));
+                let (from, to) = (from.min(to), if to + 1 == own.end { reach } else { to });
+                let around = &fulls[from.saturating_sub(margin)..fulls.len().min(to + margin + 1)];
                 near.extend(around.iter().map(|full| full.name.clone()));
                 windows.push(Window {
-                    first: chain(from.min(to)),
+                    first: chain(from),
                     before: margin,
                     last: chain(to) + margin,
                 });
@@ -149,6 +185,9 @@ impl Selection {
         let listed = (0..self.revisions.len()).filter(|chain| self.has_chain(*chain));
         let reached = listed.map(|chain| {
             let starts = self.starts(chain);
+            if starts.end - starts.start < MIN_REVISION_BUMP {
+                return starts;
+            }
             starts.start..starts.end.min(starts.start.saturating_add(self.reach))
         });
         reached.flat_map(paths_of).fold(paths, Paths::with)

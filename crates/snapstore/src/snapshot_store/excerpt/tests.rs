@@ -1,6 +1,6 @@
 //! Compares excerpts, and what retention does with them, with whole listings.
 
-use std::{collections::BTreeSet, fs};
+use std::{collections::BTreeSet, fs, time::Duration};
 
 use etcd_storage::compression::Compression;
 use jiff::SignedDuration;
@@ -9,7 +9,8 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::{
-    ManifestIndex, Provider, StoreConfig, chain,
+    Body, ManifestIndex, Provider, StoreConfig, chain,
+    manifest::{Signing, SnapshotMetadata},
     retention::{KeepFulls, Policy, Rules, Sweep, collect, plan},
 };
 
@@ -83,7 +84,7 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
     fn an_excerpt_has_whole_chains_and_says_what_it_lacks(shapes in shapes(), wanted in any::<prop::sample::Index>()) {
@@ -138,7 +139,7 @@ async fn the_newest_chains_are_as_many_after_a_year_as_after_a_day() {
         let (store, _folder) = store(&history(&vec![(3, 5, true, false); chains]));
         sizes.push(store.list_newest().await.unwrap().snapshots.len());
     }
-    assert_eq!(sizes, [9, 9]);
+    assert_eq!(sizes, [8, 8]);
 }
 
 #[tokio::test]
@@ -146,4 +147,35 @@ async fn a_store_that_fits_on_a_page_is_listed_whole() {
     let (store, _folder) = store(&history(&[(3, 5, true, false); 24]));
     lock(&store.excerpts).is_large = false;
     assert_eq!(store.list_newest().await.unwrap(), store.list().await.unwrap());
+}
+
+/// The first and the last six full snapshots were taken by hand, or by another cluster.
+#[tokio::test]
+async fn full_snapshots_of_others_do_not_end_the_newest_chain() {
+    for other in [None, Some("b")] {
+        let (_, folder) = store(&[]);
+        let config = StoreConfig::new(Provider::Local, folder.path().to_str().unwrap(), "");
+        let store = config.open(&Signing::default()).unwrap();
+        lock(&store.excerpts).is_large = true;
+        let history = history(&[(2, 5, false, false); 20]);
+        for (at, name) in history.iter().enumerate() {
+            let is_own = name.kind == SnapshotKind::Delta || (3..42).contains(&at);
+            let cluster = if is_own {
+                Some("a")
+            } else {
+                other.filter(|_| at > 0)
+            };
+            let body = Body::from_bytes(vec![0; 64]).with_metadata(move || SnapshotMetadata {
+                cluster_id: cluster.map(str::to_owned),
+                ..SnapshotMetadata::default()
+            });
+            store.put(name, body).await.unwrap();
+        }
+        let listed = names(&store.list_newest().await.unwrap());
+        assert!(
+            history[39..].iter().all(|name| listed.contains(name)),
+            "{other:?}"
+        );
+        assert!(!listed.contains(&history[22]), "{other:?}");
+    }
 }

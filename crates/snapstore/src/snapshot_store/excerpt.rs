@@ -21,28 +21,21 @@ mod selection;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::HashMap, mem, ops::Range, time::Duration};
+use std::collections::HashMap;
 
 use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
 pub use self::selection::MIN_REVISION_BUMP;
-use self::selection::{DELTA_SECTIONS, Selection};
+use self::selection::{DELTA_SECTIONS, History, Selection};
+use super::{SnapshotStore, lock};
 use crate::{
     error::Result,
-    listing::{Layout, Listing, StoredSnapshot},
+    listing::{Layout, Listing, Omitted, PAGE, StoredSnapshot},
     name::SnapshotName,
-    paths::{MAX_LISTED_OBJECTS, Paths, starting_with},
-    snapshot_store::{SnapshotStore, lock},
+    paths::{MAX_LISTED_OBJECTS, Paths, RARELY, starting_with},
 };
-
-/// The objects on a page of S3's listings.
-const PAGE: usize = 1000;
-/// The requests of an excerpt whose sections fit on a page each: three for all but the deltas, and two for those.
-const SECTIONS: usize = 5;
-/// How long a routine listing relies on what hardly changes.
-pub(crate) const RARELY: Duration = Duration::from_hours(1);
 
 /// A place in the history of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +52,7 @@ pub enum Point {
 pub struct Extent {
     /// Also the chains from the first point of each pair to the second.
     pub periods: Vec<(Point, Point)>,
-    /// So many chains before and after those are listed too.
+    /// So many chains before and after those of the periods are listed too.
     pub margin: usize,
     /// Whether the reader lists again and again. It then learns of `v1/` and the bucket's settings only once an hour.
     pub is_routine: bool,
@@ -85,52 +78,6 @@ impl Extent {
             periods: points.into_iter().map(|point| (point.clone(), point)).collect(),
             ..Self::default()
         }
-    }
-}
-
-/// What an excerpt leaves out.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Omitted {
-    /// Deltas whose first revision is in one of these ranges.
-    deltas: Vec<Range<i64>>,
-    /// The full snapshots of the other chains. They are known, but a reader that had them would read all their manifests.
-    pub(crate) fulls: Vec<StoredSnapshot>,
-    /// Whether the store was too large to be listed on one page.
-    is_large: bool,
-}
-
-impl Omitted {
-    /// Whether any delta would be left out that begins after the revision `after`, and not after `to`.
-    pub fn has_deltas_between(&self, after: i64, to: i64) -> bool {
-        let overlaps = |range: &Range<i64>| range.start <= to && after + 1 < range.end;
-        after < to && self.deltas.iter().any(overlaps)
-    }
-
-    /// Whether a snapshot that is left out may have one of the revisions `from` to `to`.
-    pub fn may_have(&self, from: i64, to: i64) -> bool {
-        let has_revision = |full: &StoredSnapshot| (from..=to).contains(&full.name.last_revision);
-        self.has_deltas_between(from - 1, to) || self.fulls.iter().any(has_revision)
-    }
-
-    fn has_delta(&self, name: &SnapshotName) -> bool {
-        let start = name.start_revision;
-        name.kind == SnapshotKind::Delta && self.has_deltas_between(start - 1, start)
-    }
-}
-
-impl Listing {
-    /// This excerpt with the full snapshots of all chains.
-    #[must_use]
-    pub fn with_all_fulls(mut self) -> Self {
-        self.snapshots.extend(mem::take(&mut self.omitted.fulls));
-        self.snapshots.sort_by(|a, b| a.name.cmp(&b.name));
-        self
-    }
-
-    /// About how many requests this excerpt has cost. Each snapshot has a manifest.
-    pub fn requests(&self) -> usize {
-        let sections = if self.omitted.is_large { SECTIONS } else { 1 };
-        sections + 2 * (self.snapshots.len() + self.omitted.fulls.len()) / PAGE
     }
 }
 
@@ -192,8 +139,13 @@ impl SnapshotStore {
         let sections = DELTA_SECTIONS.map(starting_with);
         let rest = sections.iter().fold(paths, Paths::without);
         let mut listing = Listing::classify(self.objects().list_paths(&rest).await?);
-        let is_full = |stored: &&StoredSnapshot| stored.name.kind == SnapshotKind::Full;
-        let fulls: Vec<_> = listing.snapshots.iter().filter(is_full).collect();
+        // A full snapshot that is excluded begins no chain.
+        let is_base = |stored: &StoredSnapshot| stored.name.kind == SnapshotKind::Full && !stored.excluded;
+        let fulls: Vec<_> = listing
+            .snapshots
+            .iter()
+            .filter(|stored| is_base(stored))
+            .collect();
         let mut selection = Selection::new(&fulls, &self.histories(&fulls).await?, extent);
         let deltas = loop {
             let mut paths = selection.paths();
@@ -203,7 +155,7 @@ impl SnapshotStore {
                 break deltas;
             }
         };
-        let is_far = |stored: &mut StoredSnapshot| is_full(&&*stored) && !selection.has_full(&stored.name);
+        let is_far = |stored: &mut StoredSnapshot| is_base(stored) && !selection.has_full(&stored.name);
         let omitted = Omitted {
             deltas: selection.omitted(),
             fulls: listing.snapshots.extract_if(.., is_far).collect(),
@@ -222,15 +174,14 @@ impl SnapshotStore {
         Ok(Listing { omitted, ..listing })
     }
 
-    /// Divides the ascending `fulls` into the histories of single clusters, as ranges of indices. Where the names show no
-    /// break, a history is assumed to be of one cluster if its ends are, so that few manifests are read.
-    async fn histories(&self, fulls: &[&StoredSnapshot]) -> Result<Vec<Range<usize>>> {
+    /// Divides the ascending `fulls` into the histories of single clusters. Where the names show no break, a history is
+    /// assumed to be of one cluster if its ends name that, so that few manifests are read.
+    async fn histories(&self, fulls: &[&StoredSnapshot]) -> Result<Vec<History>> {
         let (known, mut read) = (lock(&self.excerpts).clusters.clone(), HashMap::new());
-        let (mut unchecked, mut histories) = (selection::unbroken(fulls), Vec::<Range<usize>>::new());
+        let (mut unchecked, mut histories) = (selection::unbroken(fulls), Vec::<History>::new());
         unchecked.reverse();
         // The places at which ranges were halved. Neighbors of one cluster are joined there again.
         let mut halves = Vec::new();
-        let mut last_cluster = None;
         while let Some(range) = unchecked.pop() {
             let mut ends = Vec::new();
             for full in [fulls[range.start], fulls[range.end - 1]] {
@@ -245,19 +196,23 @@ impl SnapshotStore {
                 );
                 ends.push(cluster);
             }
-            if ends[0] != ends[1] {
+            let may_hide_cluster = ends[0].is_none()
+                && range.len() > 2
+                && fulls[range.clone()].iter().any(|full| full.manifest.is_some());
+            if ends[0] != ends[1] || may_hide_cluster {
                 let middle = range.start.midpoint(range.end);
                 halves.push(middle);
                 unchecked.extend([middle..range.end, range.start..middle]);
                 continue;
             }
-            match histories.last_mut() {
-                Some(last) if halves.contains(&range.start) && last_cluster == ends[0] => {
-                    last.end = range.end;
-                }
-                _ => histories.push(range),
+            let cluster = ends.swap_remove(0);
+            match histories.last_mut().filter(|last| last.cluster == cluster) {
+                Some(last) if halves.contains(&range.start) => last.fulls.end = range.end,
+                _ => histories.push(History {
+                    fulls: range,
+                    cluster,
+                }),
             }
-            last_cluster = ends.swap_remove(0);
         }
         lock(&self.excerpts).clusters = read;
         Ok(histories)
