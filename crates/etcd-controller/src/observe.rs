@@ -74,6 +74,7 @@ pub(crate) struct Observed<'a> {
     pub(crate) etcd: &'a Etcd,
     /// Whether the cluster is Druid's, and no operator switch is under way.
     pub(crate) is_own: bool,
+    pub(crate) is_update_halted: bool,
     pub(crate) mode: ReconcileMode,
     pub(crate) takeover: takeover::Findings,
     pub(crate) set: Option<StatefulSet>,
@@ -103,6 +104,7 @@ pub(crate) async fn observe<'a>(
     let (stage, takeover) = Box::pin(takeover::assess(ctx, etcd)).await?;
     let mut seen = Observed {
         etcd,
+        is_update_halted: ctx.caches.update_halt.cause().is_some(),
         is_own: matches!(stage, Stage::Own),
         mode: mode(ctx, etcd, stage),
         takeover,

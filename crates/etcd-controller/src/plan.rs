@@ -239,7 +239,7 @@ fn choose_setup(seen: &Observed<'_>, cluster: &ValidatedCluster) -> ChosenSetup 
     ));
     let record = seen.config.as_ref().and_then(LastServed::of);
     let served = record
-        .filter(|record| record.stands_in_for(&id, seen.etcd, seen.set.as_ref()))
+        .filter(|record| record.stands_in_for(&id, seen.etcd, seen.set.as_ref(), seen.is_update_halted))
         .and_then(|record| version::etcd_image(record.setup.template.spec.as_ref()?));
     ChosenSetup {
         setup_id: id,

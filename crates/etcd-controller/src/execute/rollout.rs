@@ -152,10 +152,13 @@ impl Rollouts {
             return self.only_roll_back(ctx, etcd).await;
         }
         let began = Instant::now();
-        self.slots_restored
-            .call_once(|| slots::restore(ctx.caches, &self.limit));
+        // With a list of namespaces, reconciles begin before the caches have them all.
+        if ctx.operator.readiness.pending().is_empty() {
+            self.slots_restored
+                .call_once(|| slots::restore(ctx.caches, &self.limit));
+        }
         slots::keep_for_trial(ctx.caches, &self.limit, etcd);
-        self.canaries.note(etcd);
+        self.canaries.note(ctx, etcd);
         let supervision = match rollback::supervise(ctx, etcd).await {
             Ok(supervision) => supervision,
             Err(error) => {
@@ -242,7 +245,7 @@ impl Rollouts {
     /// Skips the rollout in this reconcile. A rollback is still reported, or the Etcd would seem to match its spec.
     pub(crate) fn skip(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Rollout {
         slots::free_if_ready(ctx.caches, &self.limit, etcd);
-        self.canaries.note(etcd);
+        self.canaries.note(ctx, etcd);
         self.obstacles.forget(&etcd.uid().unwrap_or_default());
         let rollback = rollback::known(ctx, etcd);
         Rollout {
@@ -259,16 +262,16 @@ impl Rollouts {
         self.limit.finish(uid);
     }
 
-    /// Whether the cluster has yet to begin an update of Druid that is halted, or that a canary has to take first. A user
-    /// who requests the update doesn't wait for canaries.
+    /// Whether an update of Druid has to wait: because it is halted, or because other clusters come first. A user who requests
+    /// the update doesn't wait for those.
     fn holds_back(&self, ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> bool {
-        let is_halted = ctx.caches.update_halt.cause().is_some();
-        let awaits_canary = is_marked(set) && self.canaries.awaited(ctx, etcd).is_some();
-        (is_halted || awaits_canary)
-            && match trial::record(ctx.caches, etcd) {
-                Some(record) => record.trial.is_none() && (is_marked(set) || record.awaits_update(set)),
-                None => is_marked(set),
-            }
+        let record = || trial::record(ctx.caches, etcd);
+        if ctx.caches.update_halt.cause().is_some() {
+            return is_marked(set) || record().is_some_and(|record| record.awaits_update(set));
+        }
+        is_marked(set)
+            && (!self.slots_restored.is_completed() || self.canaries.awaited(ctx, etcd).is_some())
+            && record().is_none_or(|record| record.trial.is_none())
     }
 }
 

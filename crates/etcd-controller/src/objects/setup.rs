@@ -152,6 +152,8 @@ pub(crate) struct Trial {
     pub(crate) update: String,
     /// Whether the backups worked before, and no snapshot has shown yet that they still do.
     pub(crate) needs_snapshot: bool,
+    /// Whether a failure halts the update by itself. It doesn't if the tenant has chosen the time, or the steward.
+    pub(crate) is_conclusive: bool,
 }
 
 impl LastServed {
@@ -177,11 +179,17 @@ impl LastServed {
     }
 
     /// Whether the recorded setup has to stay in place of the one with this ID. An update of Druid changes the ID of a
-    /// failed edit, but doesn't correct it.
-    pub(crate) fn stands_in_for(&self, wanted_id: &str, etcd: &Etcd, applied: Option<&StatefulSet>) -> bool {
+    /// failed edit, but doesn't correct it. Neither does a halt correct a failed update.
+    pub(crate) fn stands_in_for(
+        &self,
+        wanted_id: &str,
+        etcd: &Etcd,
+        applied: Option<&StatefulSet>,
+        is_halted: bool,
+    ) -> bool {
         let is_same_edit = applied.is_some_and(|set| {
             AppliedState::of(set).generation == etcd.metadata.generation
-                && !self.precedes_update_of_druid(set)
+                && (!self.precedes_update_of_druid(set) || (is_halted && self.failure.is_some()))
         });
         self.stands_in() && (self.wanted_id == wanted_id || is_same_edit)
     }
@@ -237,6 +245,7 @@ pub(crate) struct Applied<'a> {
     /// Whether the stewards read the files for their own template. If they don't, all pods get the newest settings at
     /// once.
     pub(crate) separates_templates: bool,
+    pub(crate) is_update_halted: bool,
 }
 
 impl Applied<'_> {
@@ -318,11 +327,21 @@ pub(crate) fn carry_over(
             setup.settings.follow_policy(&wanted.settings);
         }
     }
-    // The spec still asks for the setup that was rolled back or is withheld, so the recorded one stays.
-    if let Some(record) = record
-        .as_mut()
-        .filter(|record| record.stands_in_for(wanted_id, applied.members.etcd, applied.set))
+    // Release 0.4.0 recorded no hash. Its pending update shows that the spec is still the one that has served.
+    if let Some((record, set)) = record.as_mut().zip(applied.set.filter(|set| is_marked(set)))
+        && record.setup.spec_hash.is_none()
     {
+        record.setup.spec_hash = AppliedState::of(set).spec_hash;
+    }
+    // The spec still asks for the setup that was rolled back or is withheld, so the recorded one stays.
+    if let Some(record) = record.as_mut().filter(|record| {
+        record.stands_in_for(
+            wanted_id,
+            applied.members.etcd,
+            applied.set,
+            applied.is_update_halted,
+        )
+    }) {
         wanted_id.clone_into(&mut record.wanted_id);
         if wanted.is_some() {
             *set = record.restore_template(set);

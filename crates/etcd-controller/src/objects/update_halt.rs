@@ -12,7 +12,7 @@
 //! The steward of a new release crashes in `shop/main`, which is rolled back and serves again. The ConfigMap is written. An
 //! administrator finds that a node was at fault, and deletes it. Within [`POLL_INTERVAL`], the update goes on.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use api::names::UPDATE_HALT;
 use futures::{Stream, stream};
@@ -44,8 +44,9 @@ pub(crate) fn update_id(images: &Images) -> String {
 #[derive(Clone, Default)]
 pub(crate) struct UpdateHalt {
     cause: watch::Sender<Option<String>>,
-    /// Held during a request, so that an earlier read can't undo a write.
-    request: Arc<Mutex<()>>,
+    /// The namespaces with a failure that proves nothing by itself. Locked during a request, so that an earlier read can't
+    /// undo a write.
+    suspects: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl UpdateHalt {
@@ -63,14 +64,24 @@ impl UpdateHalt {
     }
 
     pub(crate) async fn read(&self, context: &Context, update: &str) -> Result<(), RequestError> {
-        let _request = self.request.lock().await;
+        let mut suspects = self.suspects.lock().await;
         let found = api(context).get_opt(UPDATE_HALT).await;
         let data = found
             .map_err(request_error("read the halt of updates"))?
             .and_then(|halt| halt.data);
         let own = data.filter(|data| data.get("update").is_some_and(|halted| halted == update));
+        if own.is_some() {
+            suspects.clear();
+        }
         self.set(own.map(|mut data| data.remove("cause").unwrap_or_default()));
         Ok(())
+    }
+
+    /// Notes a failure that a tenant may have caused. Returns whether another namespace has had one too.
+    pub(crate) async fn is_confirmed_by(&self, namespace: String) -> bool {
+        let mut suspects = self.suspects.lock().await;
+        suspects.insert(namespace);
+        suspects.len() > 1
     }
 
     /// Halts the update. The first cause stays.
@@ -80,7 +91,7 @@ impl UpdateHalt {
         update: &str,
         cause: String,
     ) -> Result<(), RequestError> {
-        let _request = self.request.lock().await;
+        let _request = self.suspects.lock().await;
         let cause = self.cause().unwrap_or(cause);
         let halt = json!({
             "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": UPDATE_HALT, "namespace": context.namespace},

@@ -2,7 +2,6 @@
 //! with. So a user's edit goes on without the update, and so does a pod that Kubernetes creates again.
 
 use api::{
-    AppliedState,
     names::{ETCD_CONTAINER, INSTALL_CONTAINER},
     v1alpha1::Etcd,
 };
@@ -11,6 +10,7 @@ use crate::{
     config::Images,
     objects::{
         context::StepContext,
+        read::stateful_set::replicas,
         setup::{LastServed, image_of, is_template_unused},
     },
 };
@@ -21,14 +21,12 @@ pub(crate) fn default_images(ctx: StepContext<'_>, etcd: &Etcd) -> Images {
     kept.unwrap_or_else(|| ctx.config.images.clone())
 }
 
-/// `None` for a new cluster, and for one that stays rolled back: other images would be a new try, and hide the failure.
+/// `None` for a new cluster.
 fn served_images(ctx: StepContext<'_>, etcd: &Etcd) -> Option<Images> {
     let set = ctx.caches.stateful_set(etcd)?;
     let record = ctx.caches.applied_config(etcd).as_ref().and_then(LastServed::of);
-    let is_edited = AppliedState::of(&*set).generation != etcd.metadata.generation;
     let template = match &record {
-        Some(record) if record.failure.is_some() && !is_edited => return None,
-        Some(record) if is_template_unused(&set) => &record.setup.template,
+        Some(record) if is_template_unused(&set) || replicas(&set) == 0 => &record.setup.template,
         _ => &set.spec.as_ref()?.template,
     };
     let mut images = ctx.config.images.clone();

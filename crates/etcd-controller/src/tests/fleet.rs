@@ -352,3 +352,16 @@ async fn the_others_wait_for_a_canary() {
         assert_eq!(fleet.reached.len(), in_the_end);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_after_an_eviction_in_one_namespace_halts_nothing() {
+    let mut fleet = Fleet::start(1, 1).await;
+    let closed = json!({"spec": {"maintenance": null}});
+    fleet.server.patch::<Etcd>("etcd00", &closed);
+    fleet.update(Fault::Crashes);
+    fleet.run(2).await;
+    fleet.server.remove::<Pod>("etcd00-0");
+    fleet.run(14).await;
+    assert_eq!(UpdateState::of(&fleet.etcd("etcd00")), UpdateState::Failed);
+    assert!(!fleet.is_halted() && fleet.updated() == 0);
+}

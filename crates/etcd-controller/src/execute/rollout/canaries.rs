@@ -12,7 +12,7 @@
 //! that night, and `shop` in its window of the next day.
 
 use std::{
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -33,7 +33,8 @@ const FIRST_RECONCILE_TIMEOUT: Duration = Duration::from_mins(10);
 const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Canaries {
-    started: Instant,
+    /// When this process has started, or last seen a halt.
+    started: Mutex<Instant>,
     reconciled: PerEtcd<()>,
     /// When the last search was, and what it has found.
     found: Mutex<Option<(Instant, Option<String>)>>,
@@ -42,15 +43,19 @@ pub(super) struct Canaries {
 impl Canaries {
     pub(super) fn new() -> Self {
         Self {
-            started: Instant::now(),
+            started: Mutex::new(Instant::now()),
             reconciled: PerEtcd::default(),
             found: Mutex::default(),
         }
     }
 
     /// Notes that the Etcd has the objects of this Druid, as far as it can get them.
-    pub(super) fn note(&self, etcd: &Etcd) {
-        if is_canary(etcd) {
+    pub(super) fn note(&self, ctx: StepContext<'_>, etcd: &Etcd) {
+        if ctx.caches.update_halt.cause().is_some() {
+            // After the halt, the canaries have to get the update again.
+            *lock(&self.started) = Instant::now();
+            self.reconciled.lock().clear();
+        } else if is_canary(etcd) {
             self.reconciled.set(&etcd.uid().unwrap_or_default(), ());
         }
     }
@@ -64,7 +69,7 @@ impl Canaries {
         if is_canary(etcd) || ctx.operator.policy.profile == Profile::Restricted {
             return None;
         }
-        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut found = lock(&self.found);
         found.take_if(|(at, _)| at.elapsed() >= SEARCH_INTERVAL);
         let search = || {
             let all = ctx.caches.etcds.state();
@@ -80,7 +85,7 @@ impl Canaries {
             return false;
         }
         if self.reconciled.get(&canary.uid().unwrap_or_default()).is_none() {
-            return self.started.elapsed() < FIRST_RECONCILE_TIMEOUT;
+            return lock(&self.started).elapsed() < FIRST_RECONCILE_TIMEOUT;
         }
         let status = canary.status.as_ref();
         let has_error = status.is_some_and(|status| !status.last_errors.is_empty());
@@ -92,4 +97,8 @@ impl Canaries {
             _ => awaits_version && !has_error,
         }
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use api::{
     AppliedState,
+    names::ETCD_CONTAINER,
     v1alpha1::{Etcd, Rollback, RollbackState},
 };
 use jiff::Timestamp;
@@ -52,7 +53,7 @@ use crate::{
             pods::{list_pods, pod_of},
             stateful_set::replicas,
         },
-        setup::{self, LastServed, Members, Setup, Trial},
+        setup::{self, LastServed, Members, Setup, Trial, image_of},
         update_halt::update_id,
     },
 };
@@ -120,7 +121,10 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
     // The cache may lack a rollback, so the objects are normally read again. The exception is a healthy cluster whose
     // update of Druid waits for the maintenance window, because there may be thousands of those.
     let may_have_failed = LastServed::of(&config).is_some_and(|record| {
-        record.stands_in() || record.trial.is_some() || members.is_any_down(&set) || !is_marked(&set)
+        record.stands_in()
+            || (record.trial.is_some() && members.all_serve_with(&config, &set))
+            || members.is_any_down(&set)
+            || !is_marked(&set)
     });
     let pruned = prune_earlier_setups(members, &config, &set)?;
     if !may_have_failed && pruned.config == config {
@@ -134,18 +138,13 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
         return Ok(Supervision::default());
     };
     let (applied, record) = ((&config, &set), LastServed::of(&config));
-    // No watch reports the end of a snapshot or of a probation.
-    let mut recheck_after = record
-        .as_ref()
-        .and_then(|record| record.trial.as_ref())
-        .map(|_| ASK_AGAIN_AFTER);
     let serves = members.all_serve_with(&config, &set);
+    // No watch reports the end of a snapshot or of a probation.
+    let is_on_trial = serves && record.as_ref().is_some_and(|record| record.trial.is_some());
+    let mut recheck_after = is_on_trial.then_some(ASK_AGAIN_AFTER);
     let rollback = match record {
         Some(mut record) if record.stands_in() => {
-            if record.trial.is_some()
-                && serves
-                && AppliedState::of(&set).template_hash == record.setup.template_hash
-            {
+            if is_on_trial && AppliedState::of(&set).template_hash == record.setup.template_hash {
                 let probation = probation(members, &record, &set);
                 Box::pin(trial::conclude(ctx, etcd, &mut record, probation)).await?;
             }
@@ -158,9 +157,9 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
         record => {
             let mut proven = config.clone();
             if let Some(mut record) = record.filter(|_| serves) {
-                let (_, end) = probation(members, &record, &set);
+                let probation = probation(members, &record, &set);
                 if let Proof::Failed(cause) =
-                    Box::pin(trial::prove_backups(ctx, etcd, &mut record, end)).await
+                    Box::pin(trial::prove_backups(ctx, etcd, &mut record, probation)).await
                 {
                     let pods = list_pods(ctx.client(), etcd).await?;
                     let rollback =
@@ -243,7 +242,8 @@ async fn roll_back(
     pods: &[Pod],
     (ordinal, cause): (u32, String),
 ) -> Result<Option<Rollback>, ReconcileError> {
-    let etcd = members.etcd;
+    let (etcd, is_update) = (members.etcd, record.awaits_update(set));
+    let served_etcd = image_of(&record.setup.template, ETCD_CONTAINER).map(str::to_owned);
     let kept = checks::fit_to_data(
         &mut record.setup,
         members,
@@ -261,12 +261,15 @@ async fn roll_back(
     warn!(cause, "rolling back to the setup that has served");
     record.failure = Some([vec![cause], kept].concat().join(". "));
     record.changed_at = clock::now();
-    // An eviction may have brought the update, without a trial.
-    if record.awaits_update(set) {
-        record.trial.get_or_insert_with(|| Trial {
+    if is_update {
+        // An eviction may have brought the update, without a trial.
+        let trial = record.trial.get_or_insert_with(|| Trial {
             update: update_id(&ctx.config.images),
             needs_snapshot: false,
+            is_conclusive: false,
         });
+        // If the data needs the new etcd, the earlier setup keeps that, and failing backups don't clear the update.
+        trial.needs_snapshot &= image_of(&record.setup.template, ETCD_CONTAINER) == served_etcd.as_deref();
     }
     put_back(ctx, etcd, &record, config, set).await?;
     Ok(rolled_back(&record, set))
@@ -316,6 +319,7 @@ pub(super) async fn withhold(
             .is_none()
     {
         info!("withholding a setup that doesn't pass its preflight");
+        record.trial = None;
         record.withheld = Setup::of(&config, &set).map(Box::new);
         put_back(ctx, etcd, &record, &config, &set).await?;
     }

@@ -71,6 +71,7 @@ pub(super) async fn begin(
         record.trial = Some(Trial {
             update: update_id(&ctx.config.images),
             needs_snapshot: are_backups_ready(etcd),
+            is_conclusive: etcd.spec.steward_image().is_none(),
         });
         let mut on_trial = config.clone();
         LastServed::write(Some(&record), &mut on_trial);
@@ -85,29 +86,36 @@ pub(super) async fn prove_backups(
     ctx: StepContext<'_>,
     etcd: &Etcd,
     record: &mut LastServed,
-    probation_end: Timestamp,
+    (since, probation_end): (Timestamp, Timestamp),
 ) -> Proof {
     let purpose = Purpose::Update(record.changed_at);
     let Some(trial) = record.trial.as_mut().filter(|trial| trial.needs_snapshot) else {
         return Proof::Passed;
     };
-    let progress = require_snapshot(ctx, etcd, purpose).await;
-    let progress = progress.map_err(|error| error_chain(&error));
+    let backed_up = etcd
+        .status
+        .as_ref()
+        .and_then(|status| status.last_backup_time.as_ref());
+    let progress = match require_snapshot(ctx, etcd, purpose).await {
+        Ok(progress) => progress,
+        Err(error) if error.given_reason().is_some() => Some(SnapshotProgress::Failed(error_chain(&error))),
+        // A network policy may keep this controller from the stewards. Their own report has to do then.
+        Err(_) if backed_up.is_some_and(|time| time.0 > since) && are_backups_ready(etcd) => None,
+        Err(_) => Some(SnapshotProgress::Running),
+    };
     let proof = judge(progress, are_backups_ready(etcd), clock::now() >= probation_end);
     trial.needs_snapshot = proof != Proof::Passed;
     proof
 }
 
-fn judge(progress: Result<Option<SnapshotProgress>, String>, are_ready: bool, is_time_up: bool) -> Proof {
+fn judge(progress: Option<SnapshotProgress>, are_ready: bool, is_time_up: bool) -> Proof {
     let cause = match progress {
-        Ok(None | Some(SnapshotProgress::Stored(_))) => return Proof::Passed,
+        None | Some(SnapshotProgress::Stored(_)) => return Proof::Passed,
         _ if !is_time_up => return Proof::Pending,
-        // A large database takes its time, and the steward has its own limit.
-        Ok(Some(SnapshotProgress::Running)) if are_ready => return Proof::Pending,
-        // A network policy may keep this controller from the stewards. Their own report has to do then.
-        Err(_) if are_ready => return Proof::Passed,
-        Ok(Some(SnapshotProgress::Running)) => "the backups fail".to_owned(),
-        Ok(Some(SnapshotProgress::Failed(cause))) | Err(cause) => cause,
+        // A large database takes its time. `BackupReady` has its own limit.
+        Some(SnapshotProgress::Running) if are_ready => return Proof::Pending,
+        Some(SnapshotProgress::Running) => "the backups fail".to_owned(),
+        Some(SnapshotProgress::Failed(cause)) => cause,
     };
     Proof::Failed(format!("the new stewards have stored no snapshot: {cause}"))
 }
@@ -120,14 +128,20 @@ pub(super) async fn conclude(
     record: &mut LastServed,
     (since, probation_end): (Timestamp, Timestamp),
 ) -> Result<(), ReconcileError> {
-    let proof = prove_backups(ctx, etcd, record, probation_end).await;
+    let proof = prove_backups(ctx, etcd, record, (since, probation_end)).await;
     if proof == Proof::Pending || clock::now() < probation_end {
         return Ok(());
     }
     let update = update_id(&ctx.config.images);
     // Members that come back much later were repaired by something else than the rollback.
-    let has_helped = proof == Proof::Passed && since <= record.changed_at + STOP_TIMEOUT;
-    if record.trial.take().is_some_and(|trial| trial.update == update) && has_helped {
+    let replacements = STOP_TIMEOUT * etcd.spec.replicas.unsigned_abs();
+    let has_helped = proof == Proof::Passed && since <= record.changed_at + replacements;
+    if let Some(trial) = record
+        .trial
+        .take()
+        .filter(|trial| has_helped && trial.update == update)
+        && (trial.is_conclusive || ctx.caches.update_halt.is_confirmed_by(etcd.namespace_any()).await)
+    {
         let failure = record.failure.as_deref().unwrap_or_default();
         let cause = format!(
             "it has failed on {}/{}, where {failure}",
@@ -159,27 +173,20 @@ mod tests {
 
     #[test]
     fn a_snapshot_fails_the_proof_only_when_the_probation_is_over() {
-        let failed = || Ok(Some(SnapshotProgress::Failed("denied".to_owned())));
-        let (running, unreachable) = (
-            || Ok(Some(SnapshotProgress::Running)),
-            || Err("no route".to_owned()),
+        let (failed, running) = (
+            SnapshotProgress::Failed("denied".to_owned()),
+            SnapshotProgress::Running,
         );
-        assert_eq!(
-            judge(
-                Ok(Some(SnapshotProgress::Stored("Full".to_owned()))),
-                false,
-                false
-            ),
-            Proof::Passed
-        );
-        for progress in [failed(), running(), unreachable()] {
-            assert_eq!(judge(progress, false, false), Proof::Pending);
+        let stored = SnapshotProgress::Stored("Full".to_owned());
+        assert_eq!(judge(Some(stored), false, false), Proof::Passed);
+        for progress in [&failed, &running] {
+            assert_eq!(judge(Some(progress.clone()), false, false), Proof::Pending);
+            assert!(matches!(
+                judge(Some(progress.clone()), false, true),
+                Proof::Failed(_)
+            ));
         }
-        for progress in [failed(), running(), unreachable()] {
-            assert!(matches!(judge(progress, false, true), Proof::Failed(_)));
-        }
-        assert!(matches!(judge(failed(), true, true), Proof::Failed(_)));
-        assert_eq!(judge(running(), true, true), Proof::Pending);
-        assert_eq!(judge(unreachable(), true, true), Proof::Passed);
+        assert!(matches!(judge(Some(failed), true, true), Proof::Failed(_)));
+        assert_eq!(judge(Some(running), true, true), Proof::Pending);
     }
 }
