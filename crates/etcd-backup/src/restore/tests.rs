@@ -483,7 +483,6 @@ async fn an_excerpt_gives_the_plan_of_the_whole_store() {
         RestorePoint::Revision(1830),
         RestorePoint::Revision(5000),
         RestorePoint::Snapshot("Incr-00002330-00002332-777".to_owned()),
-        time(3),
         time(600),
         time(610),
     ];

@@ -317,8 +317,8 @@ async fn a_halt_ends_when_it_is_deleted() {
     fleet.fault = Fault::None;
     let halts = Api::<ConfigMap>::namespaced(fleet.server.client(), "druid");
     halts.delete(UPDATE_HALT, &DeleteParams::default()).await.unwrap();
-    fleet.run(4).await;
-    assert!(fleet.runs_update("etcd01"));
+    fleet.run(14).await;
+    assert_eq!(fleet.updated(), 2);
     assert_ne!(UpdateState::of(&fleet.etcd("etcd01")), UpdateState::Halted);
 }
 
