@@ -121,7 +121,7 @@ loopback: build
 # The controllers, the charts and the CRDs, with real API servers
 [group("stages of test"), metadata("bin/*", "deploy/helm", "examples")]
 api-servers: build up
-    {{ tools }} helm
+    {{ tools }} helm helm3 helm4
     e2e/crowded.sh {{ scenarios }} --test api_server --test cluster_api -E "not ($SLOW_TESTS)"
 
 # Servers of S3, Google Cloud Storage, Azure Blob Storage and Swift
