@@ -37,8 +37,12 @@ impl BucketClient for Client {
 
     async fn list(&self, location: &Location, keys: &Paths) -> Result<Vec<ListedObject>> {
         let mut objects = Vec::new();
-        for folder in location.folders(keys) {
-            let blobs = self.list_folder(&folder, keys, &location.action("list")).await?;
+        let prefixes = location
+            .folders(keys)
+            .into_iter()
+            .flat_map(|folder| keys.prefixes_in(&folder));
+        for prefix in prefixes {
+            let blobs = self.list_folder(&prefix, keys, &location.action("list")).await?;
             objects.extend(blobs.into_iter().map(|blob| {
                 let excluded = blob.tags.as_ref().is_some_and(Tags::is_excluded);
                 ListedObject::new(&location.prefix, blob.into(), excluded)

@@ -7,6 +7,9 @@ pub use user_input::limits::MAX_LISTED_OBJECTS;
 /// How long a routine listing relies on what hardly changes.
 pub(crate) const RARELY: Duration = Duration::from_hours(1);
 
+/// Each prefix costs a request, also if it has no objects.
+const MAX_PREFIXES: usize = 8;
+
 /// Paths below the prefix of a store, such as `v2/<name>`.
 #[derive(Debug, Clone)]
 pub struct Paths {
@@ -82,6 +85,32 @@ impl Paths {
             .is_some_and(|first| first.starts_with(folder))
     }
 
+    /// A few prefixes, none of which begins with another, that together have all of these paths in `folder`. A store that can't
+    /// skip names lists less by them.
+    pub(crate) fn prefixes_in(&self, folder: &str) -> Vec<String> {
+        let whole = starting_with(folder);
+        let ranges = self
+            .ranges
+            .iter()
+            .filter(|range| range.start < whole.end && whole.start < range.end);
+        let common = |range: &Range<String>| {
+            let pairs = range.start.chars().zip(range.end.chars());
+            let prefix: String = pairs.map_while(|(a, b)| (a == b).then_some(a)).collect();
+            if prefix.starts_with(folder) {
+                prefix
+            } else {
+                folder.to_owned()
+            }
+        };
+        let mut prefixes: Vec<_> = ranges.map(common).collect();
+        prefixes.sort();
+        prefixes.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
+        if prefixes.len() > MAX_PREFIXES {
+            return vec![folder.to_owned()];
+        }
+        prefixes
+    }
+
     /// The first of these paths that isn't before `path`.
     pub(crate) fn first_from<'a>(&'a self, path: &'a str) -> Option<&'a str> {
         let at = self.ranges.partition_point(|range| range.end.as_str() <= path);
@@ -122,5 +151,25 @@ mod tests {
         }
         assert_eq!(paths.first_from("v2/Incr-4"), Some("v2/Incr-5"));
         assert!(paths.has_any_in("v2/") && !paths.has_any_in("v1/"));
+    }
+
+    #[test]
+    fn prefixes_have_all_paths_once() {
+        let prefixes = |ranges: &[(&str, &str)]| {
+            let ranges = ranges
+                .iter()
+                .map(|(start, end)| (*start).to_owned()..(*end).to_owned());
+            ranges.fold(Paths::none(), Paths::with).prefixes_in("v2/")
+        };
+        assert_eq!(Paths::all().prefixes_in("v2/"), ["v2/"]);
+        assert_eq!(
+            prefixes(&[("v2/I-141", "v2/I-150"), ("v2/M-141", "v2/M-143")]),
+            ["v2/I-1", "v2/M-14"]
+        );
+        assert_eq!(
+            prefixes(&[("v2/I-141", "v2/I-142"), ("v2/I-145", "v2/I-200")]),
+            ["v2/I-"]
+        );
+        assert_eq!(prefixes(&[("v1/a", "v1/b"), ("v2/I-1", "v3")]), ["v2/"]);
     }
 }

@@ -21,7 +21,7 @@ mod selection;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
+use std::{collections::HashMap, ops::Range};
 
 use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
@@ -117,6 +117,16 @@ impl SnapshotStore {
             lock(memory).without_v1_at = (!has_v1).then(Instant::now);
         }
         Ok(self.without_awaited(listing))
+    }
+
+    /// The deltas with these first revisions, in ascending order. A narrow range takes one request, and one for the manifests.
+    pub async fn list_deltas(&self, starts: Range<i64>) -> Result<Vec<StoredSnapshot>> {
+        let ranges = selection::paths_of(starts.start.max(1)..starts.end);
+        let mut paths = ranges.into_iter().fold(Paths::none(), Paths::with);
+        paths.is_routine = true;
+        let mut deltas = Listing::classify(self.objects().list_paths(&paths).await?).snapshots;
+        deltas.retain(|delta| starts.contains(&delta.name.start_revision));
+        Ok(deltas)
     }
 
     async fn list_if_small(&self, paths: &Paths) -> Result<Option<Listing>> {

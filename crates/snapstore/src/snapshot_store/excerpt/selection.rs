@@ -240,7 +240,7 @@ fn path_of(section: &str, start: i64) -> String {
 }
 
 /// The paths of the deltas with these first revisions, and of their manifests.
-fn paths_of(starts: Range<i64>) -> Vec<Range<String>> {
+pub(super) fn paths_of(starts: Range<i64>) -> Vec<Range<String>> {
     let (mut paths, mut first) = (Vec::new(), starts.start);
     while first < starts.end {
         let more_digits = 10_i64.saturating_pow((first.ilog10() + 1).max(8));
