@@ -3,6 +3,8 @@
 //!
 //! Results go to standard output, as a table or as one JSON document; progress, warnings and errors go to
 //! standard error. For exit codes see [`Exit`].
+//!
+//! The steward extends `snapshot` and `keys` by work on a running etcd, and uses the same flags, errors and output for it.
 
 mod compact;
 mod copy;
@@ -32,8 +34,17 @@ use std::{io::IsTerminal as _, process::ExitCode};
 use clap::Subcommand;
 use tracing_subscriber::{EnvFilter, fmt};
 
-pub use self::exit::Exit;
-use self::{interrupt::Interrupt, output::Format};
+pub use self::{
+    error::CliError,
+    etcd::EtcdArgs,
+    exit::Exit,
+    interrupt::Interrupt,
+    keys::Verb as KeysVerb,
+    output::{Format, Output, Report, escape_control},
+    retention::RetentionArgs,
+    snapshot::Args as SnapshotArgs,
+    store::{CommonArgs, StoreArgs},
+};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -55,13 +66,12 @@ pub enum Command {
     Prune(prune::Args),
     /// Try a store and its keys: list it, and write, read and delete a small object.
     Probe(probe::Args),
-    /// Show what fills the database, what has changed when, and earlier values.
-    #[command(subcommand)]
+    #[command(skip)]
     Keys(Box<keys::Verb>),
     /// Print the records of a database.
     Dump(dump::Args),
-    /// Take a full snapshot of a running etcd and store it.
-    Snapshot(snapshot::Args),
+    #[command(skip)]
+    Snapshot(Box<snapshot::Args>),
 }
 
 impl Command {
@@ -99,15 +109,20 @@ pub async fn run(command: Command) -> ExitCode {
         Command::Probe(args) => Interrupt::or(probe::run(args)).await,
         Command::Keys(verb) => Interrupt::or(Box::pin(keys::run(*verb))).await,
         Command::Dump(args) => dump::run(args),
-        Command::Snapshot(args) => snapshot::run(args).await,
+        Command::Snapshot(args) => snapshot::run(*args).await,
     };
+    exit_code(result, format)
+}
+
+/// Prints the error of a command, if it has failed.
+pub fn exit_code(result: Result<Exit, CliError>, format: Format) -> ExitCode {
     result
         .unwrap_or_else(|error| output::print_error(&error, format))
         .into()
 }
 
 /// Logs warnings and errors, or what `DRUID_LOG_FILTER` selects.
-fn log_to_stderr() {
+pub fn log_to_stderr() {
     let filter = EnvFilter::try_from_env("DRUID_LOG_FILTER").unwrap_or_else(|_| EnvFilter::new("warn"));
     let logs = fmt()
         .with_env_filter(filter)

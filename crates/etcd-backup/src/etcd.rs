@@ -1,7 +1,9 @@
 //! Connections to etcd, and calls with a deadline.
 
 mod auth_revision;
+mod auth_status;
 mod channel;
+mod endpoint;
 mod login;
 mod tls;
 
@@ -12,11 +14,11 @@ use std::{
 
 use etcd_client::{Channel, Client, ConnectOptions};
 use tokio::time::timeout;
-use tonic::transport::Endpoint;
 use user_input::saved_text;
 
 pub use self::{
     auth_revision::{call_on_keys, get},
+    endpoint::{Endpoint, Password, TlsFiles},
     login::{Login, LoginFault},
     tls::Tls,
 };
@@ -26,6 +28,7 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+const AUTHENTICATION_OFF: &str = "authentication is not enabled";
 const LOGIN_HINT: &str = " (authentication is on: an Etcd needs spec.etcd.authentication, or a valid password in spec.etcd.authSecretRef)";
 
 /// Why a call to etcd failed.
@@ -90,7 +93,7 @@ impl EtcdError {
 
     /// Whether etcd has refused a password because it needs none.
     pub fn is_authentication_off(&self) -> bool {
-        self.message().contains("authentication is not enabled")
+        self.message().contains(AUTHENTICATION_OFF)
     }
 
     /// Whether users or roles have changed since the request was authorized.
@@ -146,7 +149,7 @@ pub async fn connect(
 /// A client of the etcd at a Unix socket. It connects at its first call.
 pub(crate) async fn connect_socket(socket: &Path) -> Result<Client, EtcdError> {
     let connecting = async {
-        let endpoint = Endpoint::from_shared(format!("unix://{}", socket.display()))?;
+        let endpoint = tonic::transport::Endpoint::from_shared(format!("unix://{}", socket.display()))?;
         channel::client_on(
             Channel::Tonic(endpoint.connect_lazy()),
             "http://localhost",

@@ -21,6 +21,7 @@
 //! restore given 2 keys, the result would be [`Refusal::PlanChanged`], and the new data directory would be removed.
 
 mod backups;
+mod bump;
 mod destination;
 mod plan;
 mod planner;
@@ -36,6 +37,7 @@ pub use snapstore::MIN_REVISION_BUMP;
 
 pub use self::{
     backups::{Backups, NewDataDir, Outcome, RemoteChain, RunError},
+    bump::revision_bump,
     destination::{Credentials, Destination, Replaces, RestoredAuth},
     plan::{PinnedPlan, Plan, PlannedSnapshot},
     planner::plan,

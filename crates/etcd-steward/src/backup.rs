@@ -1,7 +1,7 @@
 //! Takes the cluster's backups. The steward beside the etcd leader is the *backup owner*, and takes them. The other
-//! stewards stand by.
+//! stewards stand by. Those of a cluster that Druid doesn't run take `turns` instead.
 //!
-//! While this member leads, `owner` runs these tasks, which share a `BackupContext`:
+//! While this steward is elected, `owner` runs these tasks, which share a `BackupContext`:
 //!
 //! - `snapshotter` takes full snapshots and deltas, and `upload` stores them.
 //! - `auth` requests a full snapshot when users or roles change.
@@ -16,7 +16,7 @@
 //! # Invariants
 //!
 //! - The backup owner completes an upload to the first store, or deletes an object, only after it has confirmed that
-//!   its member leads (`fence`). Otherwise a leader that is cut off would write beside its successor.
+//!   its member leads, or at least has a quorum if it takes turns (`fence`). Otherwise a leader that is cut off would write beside its successor.
 //! - A delta continues only a chain that provably is this cluster's (`chain`), and leaves no gap (`snapshotter`).
 //!   Otherwise a restore would mix the events of two clusters, or lack some.
 //! - Older chains are deleted only after a newer full snapshot was read back, and has a plausible number of keys
@@ -37,6 +37,7 @@ mod chunked_buffer;
 mod context;
 mod deduplicator;
 mod delta;
+mod election;
 mod fence;
 mod fenced_store;
 mod final_request;
@@ -54,6 +55,7 @@ mod snapshotter;
 mod store_size;
 #[cfg(test)]
 mod testing;
+mod turns;
 mod upload;
 mod verification;
 

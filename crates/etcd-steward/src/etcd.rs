@@ -1,11 +1,14 @@
 //! Connections to etcd. Each one reads the certificates and the password from their files again, so that
 //! rotated ones are used.
 
+pub mod answer;
 mod batching;
 pub mod downgrade;
+pub mod endpoints;
 pub mod logins;
 pub mod peer_port;
 pub mod session;
+pub mod target;
 pub mod user;
 pub mod watch;
 
@@ -20,7 +23,7 @@ use etcd_backup::{etcd::Tls, restore::Credentials};
 use etcd_client::{Client, GetOptions, GetResponse, Member, MemberListResponse, StatusResponse};
 use tokio::{net::TcpStream, time::timeout};
 
-use self::{logins::Login, session::Session, user::StewardUser};
+use self::{logins::Login, user::StewardUser};
 use crate::etcd_config::{running::RunningConfig, with_scheme};
 
 /// The timeout for checking whether a peer listens. One that runs accepts at once, and one that doesn't must not delay
@@ -105,12 +108,6 @@ impl Connector {
     pub async fn remote(&self, urls: &[impl AsRef<str>]) -> Result<Client, EtcdError> {
         let urls: Vec<&str> = urls.iter().map(AsRef::as_ref).collect();
         self.connect(&urls, None).await
-    }
-
-    /// [Counts the keys](count_keys) of the local member.
-    pub async fn count_keys(&self, revision: i64) -> Result<i64, EtcdError> {
-        let count = |client| async move { count_keys(&client, revision).await };
-        Session::new(self).request(count).await
     }
 
     /// Whether there are a user name and a password.

@@ -26,6 +26,7 @@ mod error;
 mod limits;
 mod live;
 mod report;
+mod site;
 mod source;
 mod verdict;
 
@@ -36,19 +37,15 @@ use steward_proto::v1::{KeysPreview, RestoreKeysResult};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-pub use self::error::KeyRestoreError;
 use self::{
     deletions::Deletions,
-    limits::Limits,
     live::LiveKeys,
     report::Report,
     source::Source,
     verdict::{Entry, KeyPolicy, Verdict},
 };
-use crate::{
-    backup_handle::BackupHandle, etcd_config::running::RunningConfig, member::MemberContext,
-    operations::ProgressReporter,
-};
+pub use self::{error::KeyRestoreError, limits::Limits, site::Site};
+use crate::operations::ProgressReporter;
 
 /// The shortest pause after a transaction. The restore pauses for as long as the transaction took, to leave etcd to
 /// other clients at least half of the time.
@@ -57,9 +54,7 @@ const MIN_PAUSE: Duration = Duration::from_millis(20);
 /// A request to preview or restore keys, with its dependencies.
 #[derive(Debug)]
 pub struct KeyRestore {
-    pub context: MemberContext,
-    pub backups: BackupHandle,
-    pub config: RunningConfig,
+    pub site: Site,
     pub prefix: Vec<u8>,
     pub point: RestorePoint,
     /// Whether keys that exist with another value are overwritten.
@@ -74,11 +69,10 @@ impl KeyRestore {
     /// Compares all keys with the cluster, and checks the consent and the limits. With a consent, a second pass then
     /// writes the keys. So an obstacle that can be foreseen stops the restore before its first write.
     pub async fn run(&self, progress: &ProgressReporter) -> Result<RestoreKeysResult, KeyRestoreError> {
-        let limits = Limits::of(&self.config);
-        let live = LiveKeys::connect(&self.context, self.consent.as_ref()).await?;
+        let limits = self.site.limits;
+        let live = LiveKeys::connect(&self.site, self.consent.as_ref()).await?;
         live.check_room(limits, 0).await?;
-        let mut source =
-            Source::read(&self.context, &self.backups, &self.prefix, self.point(), progress).await?;
+        let mut source = Source::read(&self.site, &self.prefix, self.point(), progress).await?;
         let (revision, start_revision) = match &self.consent {
             Some(consent) => (consent.revision, self.start_revision.max(consent.revision)),
             // A preview has no earlier attempt, so no write may be attributed to one.
@@ -90,7 +84,7 @@ impl KeyRestore {
                 preview_revision: revision,
                 start_revision,
             },
-            deletions: Deletions::after(revision, &self.prefix, &self.context, &self.backups, progress),
+            deletions: Deletions::after(revision, &self.prefix, &self.site, progress),
             live,
             limits,
             progress,
@@ -130,7 +124,7 @@ impl KeyRestore {
 /// Goes through the keys of the backups, one transaction's worth at a time.
 struct Pass<'a> {
     policy: KeyPolicy,
-    live: LiveKeys,
+    live: LiveKeys<'a>,
     deletions: Deletions<'a>,
     limits: Limits,
     progress: &'a ProgressReporter,

@@ -1,4 +1,4 @@
-//! The steward: the sidecar of a member of an etcd cluster.
+//! The steward: the sidecar of a member of an etcd cluster. It can also back up a cluster that Druid doesn't run.
 
 pub mod backup;
 pub mod backup_handle;
@@ -17,6 +17,7 @@ pub mod metrics;
 pub mod operations;
 pub mod rollout;
 pub mod server;
+pub mod standalone;
 pub mod startup;
 pub mod users;
 pub mod volume;

@@ -12,7 +12,7 @@ use clap::{Parser, Subcommand};
 use etcd_backup::cli;
 use etcd_launcher::install;
 use etcd_steward::{
-    chown, config, launch,
+    chown, config, launch, standalone,
     startup::{self, Stopped},
 };
 use service::error_chain;
@@ -58,6 +58,11 @@ enum Command {
     Launch(launch::Args),
     #[command(flatten)]
     Backups(Box<cli::Command>),
+    /// Show what fills the database, what has changed when, and earlier values, or put keys back.
+    #[command(subcommand)]
+    Keys(standalone::keys::Verb),
+    /// Back up any running etcd continuously, or take one full snapshot of it.
+    Snapshot(Box<standalone::snapshot::Args>),
 }
 
 fn main() -> ExitCode {
@@ -93,6 +98,8 @@ async fn execute(command: Command) -> anyhow::Result<Option<ExitCode>> {
             }
         }
         Command::Backups(command) => return Ok(Some(cli::run(*command).await)),
+        Command::Keys(verb) => return Ok(Some(Box::pin(standalone::keys::run(verb)).await)),
+        Command::Snapshot(args) => return Ok(Some(Box::pin(standalone::snapshot::run(*args)).await)),
     }
     Ok(Some(ExitCode::SUCCESS))
 }

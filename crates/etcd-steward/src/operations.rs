@@ -47,8 +47,8 @@ impl OperationFailure {
     }
 }
 
-/// The handle through which an operation reports its progress.
-#[derive(Debug, Clone)]
+/// The handle through which an operation reports its progress. The default one reports to nobody.
+#[derive(Debug, Clone, Default)]
 pub struct ProgressReporter {
     operation: Arc<watch::Sender<Operation>>,
 }

@@ -48,6 +48,10 @@ impl MemberAddress {
         }
     }
 
+    pub fn client_url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.client_port)
+    }
+
     pub fn peer_url(&self) -> String {
         format!("http://127.0.0.1:{}", self.peer_port)
     }
@@ -117,7 +121,7 @@ impl Etcd {
         all: &[MemberAddress],
     ) -> Self {
         let binaries = binaries(minor);
-        let client = format!("http://127.0.0.1:{}", address.client_port);
+        let client = address.client_url();
         let members: Vec<String> = all
             .iter()
             .map(|one| format!("{}={}", one.name, one.peer_url()))

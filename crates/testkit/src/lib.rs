@@ -34,5 +34,6 @@ pub mod rig;
 pub mod rng;
 pub mod s3_stub;
 pub mod small_volume;
+pub mod standalone;
 pub mod steps;
 pub mod writer;

@@ -16,6 +16,7 @@ mod kubernetes;
 mod load;
 mod run;
 mod schedule;
+mod standalone;
 mod store;
 mod volume;
 

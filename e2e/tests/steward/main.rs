@@ -11,6 +11,7 @@ mod maintenance;
 mod membership;
 mod process;
 mod restore;
+mod standalone;
 mod tls;
 mod users;
 mod writer;

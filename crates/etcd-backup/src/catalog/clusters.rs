@@ -100,18 +100,56 @@ impl ClusterQuery<'_> {
         if let Some(cluster) = self.choose(snapshots, &origins) {
             return restrict_to_cluster(&cluster, snapshots);
         }
-        // No cluster was chosen, as for a new Etcd. Any snapshot may be used, except those of timelines that had been
-        // abandoned by the requested point.
-        let begun = self.begun_by_point(snapshots, origins);
-        let is_abandoned = |origin: &&Origin| !origin.is_current_among(&begun);
-        let abandoned: Vec<_> = begun
+        self.without_other_times(snapshots, &origins)
+    }
+
+    /// The eligibilities if no cluster was chosen, as for a new Etcd, or a cluster that Druid doesn't run. Any snapshot may be
+    /// used, except those of timelines that were abandoned before the point, or began after it. Their revisions may overlap.
+    fn without_other_times(&self, snapshots: &[SnapshotClaim<'_>], origins: &[Origin]) -> Vec<Eligibility> {
+        let revisions = |origin: &Origin| {
+            let own = snapshots
+                .iter()
+                .filter(|snapshot| snapshot.cluster() == Some(&origin.cluster));
+            own.map(|snapshot| snapshot.name.last_revision)
+                .collect::<Vec<_>>()
+        };
+        let mut begun = self.begun_by_point(snapshots, origins.to_vec());
+        if let RestorePoint::Revision(revision) = self.point {
+            let has_reached = |origin: &Origin| revisions(origin).iter().any(|last| last >= revision);
+            if begun.iter().any(has_reached) {
+                begun.retain(has_reached);
+            }
+        }
+        let is_current = |origin: &&Origin| origin.is_current_among(&begun);
+        let current: Vec<_> = begun.iter().filter(is_current).collect();
+        let is_later = |origin: &&Origin| {
+            !begun.contains(origin) && begun.iter().any(|earlier| origin.replaces(earlier))
+        };
+        let later: Vec<_> = origins.iter().filter(is_later).collect();
+        let beginnings: Vec<_> = current
             .iter()
-            .filter(is_abandoned)
-            .map(|origin| origin.cluster.as_str())
+            .filter_map(|origin| Some((origin.since, revisions(origin).into_iter().min()?)))
             .collect();
-        let eligibility = |snapshot: &SnapshotClaim<'_>| match snapshot.cluster() {
-            Some(cluster) if abandoned.contains(&cluster) => Eligibility::OfOtherCluster,
-            _ => Eligibility::Candidate,
+        let is_of_other_time = |snapshot: &SnapshotClaim<'_>| match snapshot.cluster() {
+            Some(cluster) => {
+                let mut others = begun
+                    .iter()
+                    .filter(|origin| !is_current(origin))
+                    .chain(later.iter().copied());
+                others.any(|origin| origin.cluster == cluster)
+            }
+            // A snapshot from before a timeline began, but with later revisions, has what a restore has abandoned.
+            None => {
+                let name = snapshot.name;
+                beginnings
+                    .iter()
+                    .any(|(since, first)| name.created_on < *since && name.last_revision > *first)
+                    || later.iter().any(|origin| name.created_on > origin.since)
+            }
+        };
+        let eligibility = |snapshot| match is_of_other_time(snapshot) {
+            true => Eligibility::OfOtherCluster,
+            false => Eligibility::Candidate,
         };
         snapshots.iter().map(eligibility).collect()
     }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CliError {
+pub enum CliError {
     /// Flags contradict each other, or have no meaning.
     #[error("{0}")]
     Usage(String),
@@ -55,6 +55,9 @@ pub(super) enum CliError {
     Io { action: String, source: io::Error },
     #[error("there is no key {key} at revision {revision}")]
     NoSuchKey { key: String, revision: i64 },
+    /// The failure of a command that the steward adds.
+    #[error(transparent)]
+    Other(Box<dyn std::error::Error + Send + Sync>),
     #[error("stopped by a signal")]
     Interrupted,
     #[error("the work was given up")]
@@ -87,7 +90,7 @@ impl RunError for CliError {
 
 impl CliError {
     /// For `map_err`. `action` is what failed: "open /data/db".
-    pub(super) fn io(action: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+    pub fn io(action: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let action = action.into();
         move |source| Self::Io { action, source }
     }

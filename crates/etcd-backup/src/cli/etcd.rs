@@ -2,7 +2,6 @@
 
 use std::{
     cmp::Reverse,
-    env,
     path::{Path, PathBuf},
 };
 
@@ -13,34 +12,68 @@ use tracing::warn;
 
 use super::error::CliError;
 use crate::{
-    etcd::{self, CALL_TIMEOUT, EtcdError, Tls},
+    etcd::{self, CALL_TIMEOUT, Endpoint, Password, TlsFiles},
     full::{self, FullError, SpooledSnapshot},
 };
 
-/// The etcd to connect to, with etcdctl's flags. $ETCDCTL_USER and $ETCDCTL_PASSWORD are used if they are
-/// set.
-#[derive(Debug, clap::Args)]
-pub(super) struct EtcdArgs {
-    /// Client URLs of members. The snapshot comes from the most current one that answers.
-    #[arg(long, value_name = "URL", value_delimiter = ',', default_value = "http://127.0.0.1:2379")]
+/// The etcd to connect to, with etcdctl's flags and variables.
+#[derive(clap::Args)]
+pub struct EtcdArgs {
+    /// Client URLs of members. One that answers is used.
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "ETCDCTL_ENDPOINTS",
+        value_delimiter = ',',
+        default_value = "127.0.0.1:2379"
+    )]
     pub(super) endpoints: Vec<String>,
     /// Certificate of the authority that has signed etcd's certificate.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT")]
     cacert: Option<PathBuf>,
     /// Client certificate.
-    #[arg(long, value_name = "FILE", requires = "key")]
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_CERT", requires = "key")]
     cert: Option<PathBuf>,
     /// Key of the client certificate.
-    #[arg(long, value_name = "FILE", requires = "cert")]
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY", requires = "cert")]
     key: Option<PathBuf>,
+    /// A user of etcd, as NAME or NAME:PASSWORD. Snapshots need the role root.
+    #[arg(long, value_name = "NAME", env = "ETCDCTL_USER", hide_env_values = true)]
+    user: Option<String>,
+    /// The user's password. Prefer the variable: other users of the machine can see flags.
+    #[arg(long, env = "ETCDCTL_PASSWORD", hide_env_values = true)]
+    password: Option<String>,
+}
+
+impl std::fmt::Debug for EtcdArgs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("EtcdArgs")
+            .field("endpoints", &self.endpoints)
+            .finish_non_exhaustive()
+    }
 }
 
 impl EtcdArgs {
+    /// The members that the flags name. There is at least one.
+    pub fn endpoints(&self) -> Result<Vec<Endpoint>, CliError> {
+        let password = self.password();
+        let urls = self.endpoints.iter().map(|url| url.trim());
+        let endpoints = urls.filter(|url| !url.is_empty()).map(|url| {
+            let (url, tls) = self.address(url)?;
+            let password = password.clone();
+            Ok(Endpoint { url, tls, password })
+        });
+        let endpoints: Vec<_> = endpoints.collect::<Result<_, CliError>>()?;
+        if endpoints.is_empty() {
+            return Err(no_endpoint());
+        }
+        Ok(endpoints)
+    }
+
     /// Connects to the most current member.
     pub(super) async fn connect(&self) -> Result<Client, CliError> {
-        let tls = self.tls().await?;
-        let urls = self.most_current_first(tls.as_ref()).await;
-        Ok(connect(urls.first().ok_or_else(no_endpoint)?, tls.as_ref()).await?)
+        let endpoints = self.most_current_first().await?;
+        Ok(endpoints.first().ok_or_else(no_endpoint)?.connect().await?)
     }
 
     /// Takes the snapshot from the first member that delivers one.
@@ -49,14 +82,12 @@ impl EtcdArgs {
         compression: Compression,
         temp: &Path,
     ) -> Result<SpooledSnapshot, CliError> {
-        let tls = self.tls().await?;
         let mut failure = no_endpoint();
-        for url in self.most_current_first(tls.as_ref()).await {
-            let fetch =
-                async { full::fetch(connect(url, tls.as_ref()).await?, compression, temp, None).await };
+        for endpoint in self.most_current_first().await? {
+            let fetch = async { full::fetch(endpoint.connect().await?, compression, temp, None).await };
             match fetch.await {
                 Err(error @ (FullError::Etcd(_) | FullError::Damaged(_))) => {
-                    warn!(url, %error, "this member gave no snapshot");
+                    warn!(url = endpoint.url, %error, "this member gave no snapshot");
                     failure = error.into();
                 }
                 result => return Ok(result?),
@@ -66,31 +97,52 @@ impl EtcdArgs {
     }
 
     /// The endpoints by their revisions: a member that is cut off from its peers still serves snapshots, of an old state.
-    async fn most_current_first(&self, tls: Option<&Tls>) -> Vec<&str> {
-        let urls: Vec<_> = self
-            .endpoints
-            .iter()
-            .map(|url| url.trim())
-            .filter(|url| !url.is_empty())
-            .collect();
-        if urls.len() < 2 {
-            return urls;
+    async fn most_current_first(&self) -> Result<Vec<Endpoint>, CliError> {
+        let endpoints = self.endpoints()?;
+        if endpoints.len() < 2 {
+            return Ok(endpoints);
         }
-        let revisions = join_all(urls.iter().map(|url| revision(url, tls))).await;
-        let mut members: Vec<_> = urls.into_iter().zip(revisions).collect();
+        let revisions = join_all(endpoints.iter().map(revision)).await;
+        let mut members: Vec<_> = endpoints.into_iter().zip(revisions).collect();
         members.sort_by_key(|(_, revision)| Reverse(*revision));
-        members.into_iter().map(|(url, _)| url).collect()
+        Ok(members.into_iter().map(|(endpoint, _)| endpoint).collect())
     }
 
-    async fn tls(&self) -> Result<Option<Tls>, CliError> {
-        let Some(ca) = &self.cacert else {
-            if self.cert.is_some() || self.endpoints.iter().any(|url| url.starts_with("https:")) {
-                return Err(CliError::Usage("https needs --cacert".to_owned()));
+    /// The URL with its scheme, and its certificates. As with etcdctl, certificates imply `https` for a URL without a scheme.
+    fn address(&self, url: &str) -> Result<(String, Option<TlsFiles>), CliError> {
+        let has_certificates = self.cacert.is_some() || self.cert.is_some();
+        let implied = if has_certificates { "https" } else { "http" };
+        let (scheme, rest) = url.split_once("://").unwrap_or((implied, url));
+        let tls = match (scheme, &self.cacert) {
+            ("http", _) => None,
+            ("https", Some(ca)) => Some(TlsFiles {
+                ca: ca.clone(),
+                client: self.cert.clone().zip(self.key.clone()),
+            }),
+            ("https", None) => return Err(CliError::Usage("https needs --cacert".to_owned())),
+            _ => {
+                return Err(CliError::Usage(format!(
+                    "--endpoints: {url} is neither http nor https"
+                )));
             }
-            return Ok(None);
         };
-        let tls = Tls::read(ca, self.cert.as_deref().zip(self.key.as_deref())).await;
-        Ok(Some(tls.map_err(FullError::Etcd)?))
+        Ok((format!("{scheme}://{rest}"), tls))
+    }
+
+    fn password(&self) -> Option<Password> {
+        let user = self.user.as_deref()?;
+        let given = self.password.as_deref().map(|password| (user, password));
+        let Some((user, secret)) = given.or_else(|| user.split_once(':')) else {
+            warn!(
+                user,
+                "the user has no password, and isn't used: set ETCDCTL_PASSWORD"
+            );
+            return None;
+        };
+        Some(Password {
+            user: user.to_owned(),
+            secret: secret.to_owned(),
+        })
     }
 }
 
@@ -98,30 +150,11 @@ fn no_endpoint() -> CliError {
     CliError::Usage("--endpoints names no URL".to_owned())
 }
 
-async fn connect(url: &str, tls: Option<&Tls>) -> Result<Client, EtcdError> {
-    let mut options = etcd::options();
-    if let Some((user, password)) = user() {
-        options = options.with_user(user, password);
-    }
-    etcd::connect(&[url], options, tls).await
-}
-
 /// The revision of a member, if it answers.
-async fn revision(url: &str, tls: Option<&Tls>) -> Option<i64> {
-    let mut client = connect(url, tls).await.ok()?;
+async fn revision(endpoint: &Endpoint) -> Option<i64> {
+    let mut client = endpoint.connect().await.ok()?;
     let status = etcd::call("read the status", CALL_TIMEOUT, client.status())
         .await
         .ok()?;
     Some(status.header()?.revision())
-}
-
-/// As etcdctl reads them: `$ETCDCTL_USER` may be `name:password`.
-fn user() -> Option<(String, String)> {
-    let user = env::var("ETCDCTL_USER").ok()?;
-    match env::var("ETCDCTL_PASSWORD") {
-        Ok(password) => Some((user, password)),
-        Err(_) => user
-            .split_once(':')
-            .map(|(user, password)| (user.to_owned(), password.to_owned())),
-    }
 }

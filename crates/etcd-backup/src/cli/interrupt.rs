@@ -9,7 +9,7 @@ use super::{error::CliError, exit::Exit};
 
 /// Whether the process got a signal to stop.
 #[derive(Debug, Clone)]
-pub(super) struct Interrupt(CancellationToken);
+pub struct Interrupt(CancellationToken);
 
 impl Interrupt {
     /// Starts to listen for SIGINT and SIGTERM. A second signal ends the process at once.
@@ -36,9 +36,16 @@ impl Interrupt {
 
     /// Runs a command that may be given up at any point. As the first process of a container, it would ignore signals
     /// otherwise.
-    pub(super) async fn or(command: impl Future<Output = Result<Exit, CliError>>) -> Result<Exit, CliError> {
-        let ended = Self::listen()?.0.run_until_cancelled_owned(command).await;
-        ended.ok_or(CliError::Interrupted)?
+    pub async fn or(command: impl Future<Output = Result<Exit, CliError>>) -> Result<Exit, CliError> {
+        Self::listen()?.unless_stopped(command).await?
+    }
+
+    /// Gives `work` up at a signal.
+    pub(super) async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, CliError> {
+        self.0
+            .run_until_cancelled(work)
+            .await
+            .ok_or(CliError::Interrupted)
     }
 
     /// What the storage engine is to do next.

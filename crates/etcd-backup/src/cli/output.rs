@@ -20,14 +20,14 @@ use super::{error::CliError, exit::Exit};
 use crate::catalog::{Damage, DamageCause, Fallback, RevisionRange};
 
 #[derive(Debug, Clone, clap::Args)]
-pub(super) struct Output {
+pub struct Output {
     /// How to print the result.
     #[arg(short = 'o', long = "output", value_enum, default_value_t = Format::Table)]
     pub format: Format,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Format {
+pub enum Format {
     /// For people.
     Table,
     /// One JSON document.
@@ -35,12 +35,12 @@ pub(super) enum Format {
 }
 
 /// A result that can be printed in both formats.
-pub(super) trait Report: Serialize {
+pub trait Report: Serialize {
     fn table(&self, out: &mut dyn Write) -> io::Result<()>;
 }
 
 impl Output {
-    pub(super) fn print(&self, report: &impl Report) -> Result<(), CliError> {
+    pub fn print(&self, report: &impl Report) -> Result<(), CliError> {
         let mut text = Vec::new();
         let written = match self.format {
             Format::Table => report.table(&mut text),
@@ -73,7 +73,7 @@ fn write_json(out: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
 
 /// Escapes control characters, except line ends: anybody with access to the store chooses the names in it,
 /// and a terminal would obey them. The escapes are valid in JSON too.
-pub(super) fn escape_control(text: &str) -> Cow<'_, str> {
+pub fn escape_control(text: &str) -> Cow<'_, str> {
     let is_harmless = |c: char| c == '\n' || !c.is_control() && !is_bidi_control(c);
     if text.chars().all(is_harmless) {
         return Cow::Borrowed(text);

@@ -1,21 +1,22 @@
-//! `restore`: makes a data directory from backups.
+//! `restore`: makes data directories, or a snapshot file, from backups.
 
 mod fingerprint;
 mod flags;
+mod product;
 mod report;
 
-use std::path::Path;
+use std::{fs, path::Path};
 
-use etcd_storage::{
-    assemble::History,
-    cluster::NewCluster,
-    object::RestoreTarget,
-    restore::{Options, Restored},
-};
-use snapstore::Encryption;
+use etcd_storage::{assemble::History, object::RestoreTarget, restore::Options};
+use jiff::Timestamp;
+use tokio::task::spawn_blocking;
 
 pub(super) use self::flags::Args;
-use self::report::RestoreReport;
+use self::{
+    flags::RestoredCluster,
+    product::{Product, Workspace},
+    report::RestoreReport,
+};
 use super::{
     error::{CliError, open_database},
     exit::Exit,
@@ -25,73 +26,115 @@ use super::{
 };
 use crate::{
     catalog::Fallback,
-    restore::{Backups, Damage, NewDataDir, RemoteChain},
+    restore::{Backups, Damage, NewDataDir, RemoteChain, revision_bump},
 };
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
-    args.cluster.check()?;
-    if let Some(path) = &args.db {
-        let new = args.cluster.new_cluster(|| fingerprint::of_file(path))?;
-        let restored = restore_file(
-            path,
-            args.store.encryption(),
-            options(&args, &new.cluster, RestoreTarget::Latest),
-        )
-        .await?;
-        let report = RestoreReport::new(&args, new.token, vec![path.display().to_string()], &restored);
-        args.output.print(&report)?;
-        return Ok(Exit::Done);
-    }
-    let mut backups = Backups::open(&args.store.open()?, args.rules()).await?;
-    let interrupt = &Interrupt::listen()?;
-    let mut token = String::new();
-    let outcome = backups.restore(|plan, chain| {
-        let new = args.cluster.new_cluster(|| Ok(fingerprint::of_plan(plan)));
-        let options = new.map(|new| {
-            token = new.token;
-            options(&args, &new.cluster, plan.target)
-        });
-        async move { restore(chain, options?, interrupt.clone()).await }
-    });
-    let outcome = outcome.await.map_err(|error| error.advised(advice))?;
-    args.output
-        .print(&RestoreReport::of_plan(&args, token, outcome))?;
+    // Wrong flags are reported before anything is read.
+    args.new_cluster(|| Ok(0))?;
+    let job = Job {
+        args: &args,
+        workspace: args.product().prepare()?,
+        interrupt: Interrupt::listen()?,
+    };
+    let (report, options) = match &args.db {
+        Some(path) => job.restore_file(path).await?,
+        None => job.restore_backups().await?,
+    };
+    let Job {
+        workspace, interrupt, ..
+    } = job;
+    spawn_blocking(move || workspace.finish(&options, &interrupt)).await??;
+    args.output.print(&report)?;
     Ok(Exit::Done)
 }
 
-fn options(args: &Args, cluster: &NewCluster, target: RestoreTarget) -> Options {
-    Options {
-        data_dir: args.data_dir.clone(),
-        cluster: cluster.clone(),
-        member: args.cluster.name.clone(),
-        target,
-        history: History::Kept,
-        minor: args.etcd_version,
-        newest: None,
-        bump_revision: args.bump_revision,
-        unknown_lease_ttl: args.unknown_lease_ttl,
-        auth: None,
-        overrides: args.overrides(),
-    }
+/// Restores the source into the first data directory. Both ways return the options that they have used.
+struct Job<'a> {
+    args: &'a Args,
+    workspace: Workspace,
+    interrupt: Interrupt,
 }
 
-/// Restores a database, or a full snapshot, from a file.
-async fn restore_file(path: &Path, encryption: Encryption, options: Options) -> Result<Restored, CliError> {
-    let locked = open_database(path)?;
-    let chain = packing::chain_of(path, encryption)?;
-    let interrupt = Interrupt::listen()?;
-    let work = tokio::task::spawn_blocking(move || {
-        let restored = etcd_storage::restore::restore(&chain, &options, &mut |_| interrupt.control_flow());
-        drop(locked);
-        restored
-    });
-    Ok(work.await??)
+impl Job<'_> {
+    /// Restores a database, or a full snapshot, from a file.
+    async fn restore_file(&self, path: &Path) -> Result<(RestoreReport, Options), CliError> {
+        let new = self.args.new_cluster(|| fingerprint::of_file(path))?;
+        let locked = open_database(path)?;
+        let chain = packing::chain_of(path, self.args.store.encryption())?;
+        let saved = fs::metadata(path).and_then(|file| file.modified());
+        let saved = saved.ok().and_then(|time| Timestamp::try_from(time).ok());
+        let bump = revision_bump(
+            &chain,
+            RestoreTarget::Latest,
+            0,
+            saved.unwrap_or_else(Timestamp::now),
+            None,
+        );
+        let options = self.options(&new, RestoreTarget::Latest, bump);
+        let (used, interrupt) = (options.clone(), self.interrupt.clone());
+        let work = spawn_blocking(move || {
+            let restored = etcd_storage::restore::restore(&chain, &used, &mut |_| interrupt.control_flow());
+            drop(locked);
+            restored
+        });
+        let source = vec![path.display().to_string()];
+        Ok((RestoreReport::new(self.args, new, source, &work.await??), options))
+    }
+
+    async fn restore_backups(&self) -> Result<(RestoreReport, Options), CliError> {
+        let store = self.args.store.open()?;
+        let opening = Backups::open(&store, self.args.rules());
+        let mut backups = self.interrupt.unless_stopped(opening).await??;
+        let seen = backups.highest_revision();
+        let mut used = None;
+        let outcome = backups.restore(|plan, chain| {
+            let options = self
+                .args
+                .new_cluster(|| Ok(fingerprint::of_plan(plan)))
+                .map(|new| {
+                    let bump = revision_bump(
+                        &chain.objects,
+                        plan.target,
+                        plan.revision,
+                        plan.covered_until(),
+                        Some(seen),
+                    );
+                    let options = self.options(&new, plan.target, bump);
+                    used = Some((new, options.clone()));
+                    options
+                });
+            async move { restore(chain, options?, self.interrupt.clone()).await }
+        });
+        let outcome = outcome.await.map_err(|error| error.advised(advice))?;
+        let (new, options) = used.ok_or(CliError::Interrupted)?;
+        Ok((RestoreReport::of_plan(self.args, new, outcome), options))
+    }
+
+    /// `safe_bump` depends on the clock, so it is no default for members that are restored by commands of their own.
+    fn options(&self, new: &RestoredCluster, target: RestoreTarget, safe_bump: i64) -> Options {
+        let args = self.args;
+        let is_whole_cluster = !matches!(args.product(), Product::Member(_));
+        Options {
+            data_dir: self.workspace.data_dir(&new.member),
+            cluster: new.cluster.clone(),
+            member: new.member.clone(),
+            target,
+            history: History::Kept,
+            minor: args.etcd_version,
+            newest: None,
+            bump_revision: args.bump_revision.or(is_whole_cluster.then_some(safe_bump)),
+            unknown_lease_ttl: args.unknown_lease_ttl,
+            auth: None,
+            overrides: args.overrides(),
+        }
+    }
 }
 
 async fn restore(chain: RemoteChain, options: Options, interrupt: Interrupt) -> Result<NewDataDir, CliError> {
     let path = options.data_dir.clone();
     let bar = ProgressBar::new(chain.size, "restoring");
-    let work = tokio::task::spawn_blocking(move || {
+    let work = spawn_blocking(move || {
         let mut on_progress = |progress| {
             bar.update("restoring", progress, &chain.downloaded);
             interrupt.control_flow()

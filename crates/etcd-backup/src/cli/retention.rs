@@ -1,4 +1,4 @@
-//! What `explain` and `prune` share: the flags of a policy, and all that they read before they decide.
+//! The flags of a policy of retention, and all that `explain` and `prune` read before they decide.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use user_input::time_flags;
 use crate::key_counts::{KeyCountReader, KeyCountVerdict};
 
 #[derive(Debug, clap::Args)]
-pub(super) struct RetentionArgs {
+pub struct RetentionArgs {
     /// Which full snapshots are kept.
     #[arg(long, value_enum, default_value_t = PolicyName::LimitBased)]
     garbage_collection_policy: PolicyName,
@@ -36,7 +36,7 @@ enum PolicyName {
 }
 
 impl RetentionArgs {
-    fn policy(&self) -> Policy {
+    pub fn policy(&self) -> Policy {
         Policy {
             fulls: match self.garbage_collection_policy {
                 _ if self.keep_all => KeepFulls::All,

@@ -25,20 +25,20 @@ use crate::{catalog::Catalog, full::StoreAhead};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    pub(super) common: CommonArgs,
-    /// Take one snapshot and exit. `serve` takes them on a schedule.
-    #[arg(long, required = true)]
-    once: bool,
+    pub common: CommonArgs,
+    /// Take one full snapshot and exit.
+    #[arg(long)]
+    pub once: bool,
     #[command(flatten)]
-    etcd: EtcdArgs,
+    pub etcd: EtcdArgs,
     /// Folder for the compressed snapshot until it is stored.
     #[arg(long, value_name = "FOLDER", default_value_os_t = env::temp_dir())]
-    temp_dir: PathBuf,
+    pub temp_dir: PathBuf,
     /// none, gzip, zlib, lzw or zstd.
     #[arg(long, value_name = "NAME", default_value_t = Compression::Gzip)]
-    compression: Compression,
+    pub compression: Compression,
     /// Mark the snapshot as the last one of its cluster.
-    #[arg(long)]
+    #[arg(long, requires = "once")]
     r#final: bool,
 }
 

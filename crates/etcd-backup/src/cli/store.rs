@@ -11,15 +11,15 @@ use super::{error::CliError, output::Output};
 
 /// The flags of every command that works on one store.
 #[derive(Debug, Clone, clap::Args)]
-pub(super) struct CommonArgs {
+pub struct CommonArgs {
     #[command(flatten)]
-    pub(super) store: StoreArgs,
+    pub store: StoreArgs,
     #[command(flatten)]
-    pub(super) output: Output,
+    pub output: Output,
 }
 
 #[derive(Debug, Clone, clap::Args)]
-pub(super) struct StoreArgs {
+pub struct StoreArgs {
     /// Local, S3, GCS, ABS, OSS, Swift, ECS or OCS. Required, unless a file is named instead.
     #[arg(long = "store-provider", value_name = "PROVIDER")]
     provider: Option<Provider>,
@@ -97,7 +97,7 @@ pub(super) struct SourceArgs {
 }
 
 impl StoreArgs {
-    pub(super) fn open(&self) -> Result<Arc<SnapshotStore>, CliError> {
+    pub fn open(&self) -> Result<Arc<SnapshotStore>, CliError> {
         self.open_as(StoreRole::Primary)
     }
 

@@ -64,6 +64,12 @@ impl Tls {
         urls: &[impl AsRef<str>],
         options: ConnectOptions,
     ) -> Result<Client, Error> {
+        let (channel, url) = self.open(urls)?;
+        client_on(channel, &url, options).await
+    }
+
+    /// A channel that connects at its first call, and the URL by which tonic knows it.
+    pub(super) fn open(&self, urls: &[impl AsRef<str>]) -> Result<(Channel, String), Error> {
         let urls = parse_urls(urls)?;
         let Some(authority) = urls.first().and_then(Uri::authority) else {
             return Err(Error::InvalidArgs("no endpoint".to_owned()));
@@ -75,8 +81,7 @@ impl Tls {
             .keep_alive_while_idle(true)
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
-        let channel = self.channel(&endpoint, urls)?;
-        client_on(channel, &plain, options).await
+        Ok((self.channel(&endpoint, urls)?, plain))
     }
 
     fn channel(&self, endpoint: &Endpoint, urls: Vec<Uri>) -> Result<Channel, Error> {

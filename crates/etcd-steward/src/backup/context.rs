@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     backup_handle::{BackupError, BackupHandle, BackupState, SnapshotMarks, SnapshotRequest},
-    etcd::Connector,
+    etcd::target::Target,
     member::{Status, kubernetes::Kubernetes},
     metrics::Metrics,
 };
@@ -42,9 +42,8 @@ pub struct BackupDependencies {
     pub store: Arc<SnapshotStore>,
     pub secondary: Option<SecondaryStore>,
     pub settings: BackupSettings,
-    /// Connects to the etcd of this member.
-    pub connector: Connector,
-    /// Status of this member.
+    pub etcd: Target,
+    /// Status of this member. Without a member, the backups keep their own facts in it.
     pub status: Status,
     /// Publishes Events. `None` outside Kubernetes.
     pub kubernetes: Option<Kubernetes>,
@@ -57,7 +56,7 @@ pub(super) struct BackupContext {
     pub(super) store: Arc<SnapshotStore>,
     pub(super) secondary: Option<SecondaryStore>,
     pub(super) settings: BackupSettings,
-    pub(super) connector: Connector,
+    pub(super) etcd: Target,
     pub(super) status: Status,
     pub(super) kubernetes: Option<Kubernetes>,
     pub(super) metrics: Metrics,
@@ -78,7 +77,7 @@ impl BackupContext {
             store: dependencies.store,
             secondary: dependencies.secondary,
             settings: dependencies.settings,
-            connector: dependencies.connector,
+            etcd: dependencies.etcd,
             status: dependencies.status,
             kubernetes: dependencies.kubernetes,
             metrics: dependencies.metrics,
@@ -127,11 +126,15 @@ impl BackupContext {
     /// Requests a full snapshot, which begins a new chain, and waits until it is stored or has failed. Does nothing
     /// unless this steward is the backup owner.
     pub(super) async fn begin_new_chain(&self) {
+        self.begin_new_chain_with(SnapshotMarks::default()).await;
+    }
+
+    pub(super) async fn begin_new_chain_with(&self, marks: SnapshotMarks) {
         let requests = self.requests.borrow().clone();
         let (done, result) = oneshot::channel();
         let request = SnapshotRequest {
             kind: SnapshotKind::Full,
-            marks: SnapshotMarks::default(),
+            marks,
             span: tracing::Span::current(),
             done,
         };
@@ -143,9 +146,12 @@ impl BackupContext {
         }
     }
 
-    /// The current state of authentication in etcd's database; `None` if the database can't be read.
+    /// The current state of authentication in etcd's database, or without one as etcd has last told it. `None` if it isn't known.
     pub(super) fn auth_state(&self) -> Option<AuthState> {
-        AuthState::of_data_dir(self.settings.data_dir.as_ref()?)
+        let Some(data_dir) = &self.settings.data_dir else {
+            return self.state.borrow().told_auth;
+        };
+        AuthState::of_data_dir(data_dir)
             .inspect_err(|error| debug!(%error, "the state of authentication isn't known"))
             .ok()
     }
@@ -161,7 +167,7 @@ impl BackupContext {
             lineage: recorded_lineage(status),
             etcd_version: status.etcd_version.clone(),
             config_hash: status.observed_config_hash.clone(),
-            auth: Some(self.connector.authenticates()),
+            auth: Some(self.etcd.authenticates()),
             etcd_uid: self.settings.etcd_uid.clone(),
             etcd: self.settings.etcd.clone(),
             owner_since: status

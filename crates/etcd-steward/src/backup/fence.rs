@@ -9,6 +9,8 @@
 //! - A leader that was elected again fails its old fence, because another owner may have written in between.
 //! - The store doesn't know the term, so one request can race with a change of the leader after its check. An upload
 //!   that wins this race is harmless: it is an intact snapshot of committed revisions, and overwrites nothing.
+//! - Stewards of a cluster that Druid doesn't run take [turns](super::turns) whoever leads. A check of [`Fence::Quorum`] passes
+//!   only if the member has a quorum, and its cluster wasn't replaced or set back.
 //!
 //! # Example
 //!
@@ -16,14 +18,16 @@
 //! 9. When all bytes are sent, the check finds term 9 instead of 7. The upload is canceled before the object becomes
 //! visible.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, Ordering},
+};
 
-use etcd_client::ResponseHeader;
 use etcd_storage::validate::StoredDatabase;
 
 use crate::{
     backup_handle::BackupError,
-    etcd::{CALL_TIMEOUT, Connector, call, revision, session::Session},
+    etcd::{answer::Answer, session::Session, target::Target},
 };
 
 /// The condition that must still hold when a write to the store takes effect.
@@ -36,6 +40,12 @@ pub(super) enum Fence {
         /// Set for a final snapshot: the cluster must not have gone beyond this revision.
         final_revision: Option<i64>,
     },
+    /// The member has a quorum in this cluster, whose revision is at least the highest that a check has seen.
+    Quorum {
+        session: Session,
+        cluster: u64,
+        revision: Arc<AtomicI64>,
+    },
     /// etcd has stopped, and can't start while this value holds the lock of its database. This fence always passes.
     Stopped(Arc<StoredDatabase>),
 }
@@ -47,15 +57,23 @@ impl std::fmt::Debug for Fence {
 }
 
 impl Fence {
-    /// A fence for the current term. Fails unless this member leads.
-    pub(super) async fn new(connector: &Connector) -> Result<Self, BackupError> {
-        let session = Session::local(connector).await?;
-        let term = confirm_leadership(&session).await?.term;
-        Ok(Self::Term {
-            session,
-            term,
-            final_revision: None,
-        })
+    /// A fence for the current term. Fails unless this steward's member leads, or, if it has none, etcd has a quorum.
+    pub(super) async fn new(etcd: &Target) -> Result<Self, BackupError> {
+        let session = Session::open(etcd).await?;
+        let answer = session.request(Answer::ask).await?;
+        match etcd {
+            Target::Member(_) if answer.is_leader => Ok(Self::Term {
+                session,
+                term: answer.raft_term,
+                final_revision: None,
+            }),
+            Target::Member(_) => Err(BackupError::NotLeader),
+            Target::Endpoints(_) => Ok(Self::Quorum {
+                session,
+                cluster: answer.cluster,
+                revision: Arc::new(answer.revision.into()),
+            }),
+        }
     }
 
     /// Makes the fence fail as soon as anything is written after `revision`.
@@ -67,47 +85,34 @@ impl Fence {
 
     /// Fails unless the fence still holds. Returns the cluster's revision.
     pub(super) async fn check(&self) -> Result<i64, BackupError> {
-        let (session, term, final_revision) = match self.clone() {
+        match self {
             Self::Term {
                 session,
                 term,
                 final_revision,
-            } => (session, term, final_revision),
-            Self::Stopped(database) => return Ok(database.revision),
-        };
-        let current = confirm_leadership(&session).await?;
-        let cluster = current.revision;
-        match final_revision {
-            _ if current.term != term => Err(BackupError::NotLeader),
-            Some(snapshot) if cluster > snapshot => Err(BackupError::StillWritten { snapshot, cluster }),
-            _ => Ok(cluster),
+            } => {
+                let current = session.request(Answer::ask).await?;
+                let cluster = current.revision;
+                match *final_revision {
+                    _ if !current.is_leader || current.raft_term != *term => Err(BackupError::NotLeader),
+                    Some(snapshot) if cluster > snapshot => {
+                        Err(BackupError::StillWritten { snapshot, cluster })
+                    }
+                    _ => Ok(cluster),
+                }
+            }
+            Self::Quorum {
+                session,
+                cluster,
+                revision,
+            } => {
+                let seen = revision.load(Ordering::Relaxed);
+                let current = session.request(Answer::ask).await?;
+                revision.fetch_max(current.revision, Ordering::Relaxed);
+                let is_same = current.cluster == *cluster && current.revision >= seen;
+                is_same.then_some(current.revision).ok_or(BackupError::NotLeader)
+            }
+            Self::Stopped(database) => Ok(database.revision),
         }
-    }
-}
-
-/// The Raft term in which this member leads, and the cluster's revision.
-struct Leadership {
-    term: u64,
-    revision: i64,
-}
-
-/// Confirms with a linearizable read that there is a quorum, and then that this member leads it.
-async fn confirm_leadership(session: &Session) -> Result<Leadership, BackupError> {
-    let read = session.request(|mut client| async move {
-        let revision = revision(&mut client).await?;
-        // The order matters: a status from before the read could show a term that was already over when the quorum
-        // answered.
-        let status = call("status of etcd", CALL_TIMEOUT, client.status()).await?;
-        Ok((revision, status))
-    });
-    let (revision, status) = read.await?;
-    let own = status.header().map_or(0, ResponseHeader::member_id);
-    if own != 0 && status.leader() == own {
-        Ok(Leadership {
-            term: status.raft_term(),
-            revision,
-        })
-    } else {
-        Err(BackupError::NotLeader)
     }
 }

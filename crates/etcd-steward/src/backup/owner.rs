@@ -1,26 +1,23 @@
-//! Runs the backup tasks for as long as this member leads the cluster, and restarts them with a backoff after an error.
+//! Runs the backup tasks for as long as this steward has won the [`Election`], and restarts them with a backoff after an error.
 //!
-//! The member's status only says when to start and to stop, and may be stale. Safety rests on the [`super::fence`].
 //! Each start reads from the store where the chain ends, so a restart is the remedy for most errors.
 
 use std::{panic::AssertUnwindSafe, time::Duration};
 
-use api::{
-    conditions::member as condition,
-    v1alpha1::{EtcdMemberStatus, MemberRole},
-};
+use api::conditions::member as condition;
 use futures::FutureExt as _;
 use service::{Backoff, Reason as _, error_chain};
 use tokio::{
     sync::mpsc,
-    time::{Instant, sleep},
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info};
+use tracing::debug;
 
 use super::{
     auth,
     context::{BackupContext, BackupDependencies},
+    election::Election,
     prefix, retention, secondary, secrets,
     snapshotter::{OfflineSnapshots, Snapshotter},
     store_size,
@@ -28,7 +25,7 @@ use super::{
 };
 use crate::{
     backup_handle::{BackupError, BackupHandle},
-    member::{MemberContext, is_locked_out},
+    member::MemberContext,
 };
 
 const FIRST_RETRY: Duration = Duration::from_secs(2);
@@ -38,7 +35,7 @@ const BACKOFF_RESET_AFTER: Duration = Duration::from_mins(5);
 /// The capacity of the channel for snapshot requests.
 const MAX_QUEUED_REQUESTS: usize = 8;
 
-/// Takes the cluster's backups while this member leads.
+/// Takes the cluster's backups while it is this steward's job.
 #[derive(Debug)]
 pub struct BackupOwner {
     context: BackupContext,
@@ -58,44 +55,44 @@ impl BackupOwner {
         OfflineSnapshots::new(self.context.clone(), member)
     }
 
-    /// Takes backups whenever this member leads, until `shutdown`.
+    /// Takes backups whenever this steward is elected, until `shutdown`.
     pub async fn run(self, shutdown: CancellationToken) {
+        shutdown
+            .run_until_cancelled(Box::pin(self.follow_elections()))
+            .await;
+        self.resign();
+    }
+
+    async fn follow_elections(&self) {
+        let mut election = Election::new(&self.context);
         let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
         loop {
-            if !self.context.status.read(is_leader) {
+            if !election.is_won() {
                 self.forget_state();
                 backoff.reset();
             }
-            if !self.wait_until(is_leader, &shutdown).await {
-                return;
-            }
+            election.win().await;
             let start = Instant::now();
-            tokio::select! {
+            let error = tokio::select! {
                 // A panic must not end the steward: its pod wouldn't be ready.
-                ended = AssertUnwindSafe(self.own_backups()).catch_unwind() => {
-                    let error = ended.unwrap_or(BackupError::Panicked);
-                    if start.elapsed() > BACKOFF_RESET_AFTER {
-                        backoff.reset();
-                    }
-                    self.resign();
-                    if !is_transient(&error, backoff.failures()) {
-                        self.context.report_failure(&error).await;
-                        debug!(reason = error.reason(), error = error_chain(&error), "the backup owner has to start again");
-                    }
-                }
-                lost = self.wait_until(|status| !is_leader(status), &shutdown) => {
-                    self.resign();
-                    if !lost {
-                        return;
-                    }
-                    info!("this member doesn't lead any more, and isn't the backup owner");
-                    continue;
-                }
+                ended = AssertUnwindSafe(self.own_backups()).catch_unwind() => Some(ended.unwrap_or(BackupError::Panicked)),
+                () = election.lose() => None,
+            };
+            self.resign();
+            let Some(error) = error else { continue };
+            election.note(&error);
+            if start.elapsed() > BACKOFF_RESET_AFTER {
+                backoff.reset();
             }
-            tokio::select! {
-                () = sleep(backoff.next_wait()) => {}
-                lost = self.wait_until(|status| !is_leader(status), &shutdown) => if !lost { return },
+            if !is_transient(&error, backoff.failures()) {
+                self.context.report_failure(&error).await;
+                debug!(
+                    reason = error.reason(),
+                    error = error_chain(&error),
+                    "the backup owner has to start again"
+                );
             }
+            let _ = timeout(backoff.next_wait(), election.lose()).await;
         }
     }
 
@@ -108,15 +105,6 @@ impl BackupOwner {
                 .conditions
                 .retain(|condition| !is_of_leader(&condition.type_));
         });
-    }
-
-    /// Waits until the member's status meets `is_met`. Returns false if the process shuts down first.
-    async fn wait_until(&self, is_met: fn(&EtcdMemberStatus) -> bool, shutdown: &CancellationToken) -> bool {
-        let mut changes = self.context.status.subscribe();
-        tokio::select! {
-            changed = changes.wait_for(is_met) => changed.is_ok(),
-            () = shutdown.cancelled() => false,
-        }
     }
 
     /// Runs all backup tasks until one of them fails. Dropping the future cancels them.
@@ -160,17 +148,11 @@ impl BackupOwner {
     }
 }
 
-/// Whether this steward should own the backups. A steward whose login etcd refuses doesn't count as the leader, so that
-/// backups resume without a backoff when the lock-out ends.
-fn is_leader(status: &EtcdMemberStatus) -> bool {
-    status.role == Some(MemberRole::Leader) && !is_locked_out(status)
-}
-
-/// Whether the error is a normal part of an election, and needn't be reported: another member leads, or this one has
+/// Whether the error is a normal part of an election, and needn't be reported: another steward has won, or this member has
 /// led only for a moment and its status has no cluster ID yet. `failures` is the number of failures before this one.
 fn is_transient(error: &BackupError, failures: u32) -> bool {
     match error {
-        BackupError::NotLeader => true,
+        BackupError::NotLeader | BackupError::Overtaken(_) => true,
         BackupError::ClusterIdUnknown => failures == 0,
         _ => false,
     }

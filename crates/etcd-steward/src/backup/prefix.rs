@@ -62,21 +62,19 @@ impl PrefixClusters {
     /// Fails with `PrefixInUse` if another cluster has precedence.
     pub(super) fn check_precedence(&self, context: &BackupContext) -> Result<(), BackupError> {
         let (own, now) = (self.own.as_ref(), Timestamp::now());
-        match must_yield_to(
-            &self.origin,
-            own,
-            &self.others,
-            delta_period(&context.settings),
-            now,
-        ) {
-            None => Ok(()),
-            Some(other) => Err(BackupError::PrefixInUse {
-                cluster: describe(&other.origin),
-                location: context.store.location().to_owned(),
-                newest: other.newest_name.clone(),
-                at: other.newest_stored,
-            }),
+        let period = delta_period(&context.settings);
+        let Some(other) = must_yield_to(&self.origin, own, &self.others, period, now) else {
+            return Ok(());
+        };
+        if own.is_none() {
+            context.claims.withdraw(&self.origin.cluster);
         }
+        Err(BackupError::PrefixInUse {
+            cluster: describe(&other.origin),
+            location: context.store.location().to_owned(),
+            newest: other.newest_name.clone(),
+            at: other.newest_stored,
+        })
     }
 
     /// Finds out by its last event whether an unattributed delta is of another cluster.
@@ -131,8 +129,12 @@ impl PrefixClusters {
     }
 
     /// Removes the snapshots of other clusters from the listing. If this cluster has no snapshots yet, the listing is
-    /// returned whole.
+    /// returned whole, because Druid may have restored the cluster from it. Of a cluster that Druid doesn't run, only the snapshots
+    /// of its [timeline](super::chain::timeline) count.
     pub(super) fn own_snapshots(&self, context: &BackupContext, listing: Listing) -> Listing {
+        if context.etcd.member().is_none() {
+            return context.manifests.only_of(listing, &self.origin);
+        }
         if self.own.is_none() {
             return listing;
         }
@@ -141,7 +143,7 @@ impl PrefixClusters {
     }
 }
 
-fn delta_period(settings: &BackupSettings) -> Duration {
+pub(super) fn delta_period(settings: &BackupSettings) -> Duration {
     settings.delta_period.unwrap_or(ASSUMED_DELTA_PERIOD)
 }
 

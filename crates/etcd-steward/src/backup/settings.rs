@@ -8,7 +8,10 @@ use api::{
     v1alpha1::{BackupSpec, GarbageCollectionPolicy},
 };
 use etcd_storage::compression::{Compression, UnknownCompression};
-use snapstore::retention::{KeepFulls, Policy};
+use snapstore::{
+    SnapshotName,
+    retention::{KeepFulls, Policy},
+};
 
 use super::mounts::Mounts;
 
@@ -30,7 +33,7 @@ pub struct BackupSettings {
     pub temp: PathBuf,
     /// The pod's limit of ephemeral storage in bytes, if the temporary files count towards it.
     pub ephemeral_storage_limit: Option<u64>,
-    /// etcd's data directory. Without it, changes of users and roles aren't noticed.
+    /// etcd's data directory, in which changes of users and roles are noticed.
     pub data_dir: Option<PathBuf>,
     /// Tells the snapshots of this Etcd from those of others.
     pub etcd_uid: Option<String>,
@@ -38,6 +41,8 @@ pub struct BackupSettings {
     pub etcd: Option<String>,
     /// Whether the user accepts restored data without the authentication that the cluster had.
     pub may_lose_auth: bool,
+    /// A full snapshot that has lost most keys, which the user accepts. An Etcd's user does that with a task.
+    pub accepted_loss: Option<SnapshotName>,
     pub mounts: Arc<Mounts>,
 }
 
@@ -81,6 +86,7 @@ impl BackupSettings {
             etcd_uid: None,
             etcd: None,
             may_lose_auth: spec.restore_without_authentication == Some(true),
+            accepted_loss: None,
             mounts: Arc::default(),
         })
     }

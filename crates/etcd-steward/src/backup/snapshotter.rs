@@ -96,7 +96,7 @@ impl Snapshotter {
     /// Finds out what the store lacks, and watches etcd from there. Fails unless this member leads.
     pub(super) async fn start(context: &BackupContext) -> Result<Self, BackupError> {
         let settings = &context.settings;
-        let fence = Fence::new(&context.connector).await?;
+        let fence = Fence::new(&context.etcd).await?;
         let now = Timestamp::now();
         let current = fence.check().await?;
         let stored = OwnChain::read(context, current).await?;
@@ -117,12 +117,13 @@ impl Snapshotter {
         let base = gap.unwrap_or(stored.last_revision);
         let since = stored.chain.newest().filter(|_| gap.is_none());
         let since = since.map_or(now, |newest| complete_until(newest, settings));
-        let collector = Collector::watch(&context.connector, base, since, settings.compression).await?;
+        let collector = Collector::watch(&context.etcd, base, since, settings.compression).await?;
         let is_delta_due = stored.last_revision != current && settings.delta_period.is_some();
         context.update_state(|state| {
             state.chain = stored.chain;
             state.last_stored_revision = stored.last_revision;
             state.current_revision = current;
+            state.owned_since = now;
             state.next_full = schedule.next_full();
             state.awaits_full = gap.is_some();
         });
@@ -254,7 +255,7 @@ impl Snapshotter {
             current
         };
         let compression = self.context.settings.compression;
-        self.collector = Collector::watch(&self.context.connector, base, since, compression).await?;
+        self.collector = Collector::watch(&self.context.etcd, base, since, compression).await?;
         Ok(())
     }
 
@@ -389,9 +390,11 @@ impl Snapshotter {
     }
 
     async fn finish_delta(&mut self, result: UploadResult, took: Duration) -> Result<(), BackupError> {
-        self.context
-            .metrics
-            .snapshot_ended(SnapshotKind::Delta, result.is_ok(), took);
+        if !matches!(result, Err(BackupError::Overtaken(_))) {
+            self.context
+                .metrics
+                .snapshot_ended(SnapshotKind::Delta, result.is_ok(), took);
+        }
         match result {
             Ok(uploaded) => {
                 self.status.stored(&uploaded, took).await;
@@ -401,7 +404,7 @@ impl Snapshotter {
                 self.jobs.deltas.succeeded(revision, Some(&uploaded.snapshot));
                 self.check_revision().await
             }
-            Err(BackupError::NotLeader) => Err(BackupError::NotLeader),
+            Err(error @ (BackupError::NotLeader | BackupError::Overtaken(_))) => Err(error),
             Err(error) => {
                 self.context
                     .report_snapshot_failure(SnapshotKind::Delta, &error)

@@ -39,7 +39,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, instrument, warn};
 
 use super::{
-    chain::full_presence, context::BackupContext, delta::Delta, fence::Fence, final_request, scratch,
+    chain::{full_presence, rivals},
+    context::BackupContext,
+    delta::Delta,
+    fence::Fence,
+    final_request, scratch,
 };
 use crate::{
     backup_handle::{BackupError, Finality, SnapshotMarks},
@@ -125,7 +129,7 @@ pub(super) async fn take_full(
         scheduled: Some(marks.is_scheduled),
         fewer_keys_accepted: marks.accepts_fewer_keys,
         database_sha256: Some(spooled.summary.sha256.to_string()),
-        last_event: Box::pin(last_event::last_event(&context.connector, revision)).await,
+        last_event: Box::pin(last_event::last_event(&context.etcd, revision)).await,
         ..context.metadata()
     };
     let is_recorded = marks.finality == Finality::RequiredAndRecorded;
@@ -171,7 +175,7 @@ async fn fetch(context: &BackupContext) -> Result<SpooledSnapshot, BackupError> 
     let _reading = ReadingDatabase::new(context);
     let settings = &context.settings;
     let limit = scratch::limit(settings);
-    let session = Session::local(&context.connector).await?;
+    let session = Session::open(&context.etcd).await?;
     let fetching = session.request(|client| async move {
         match full::fetch(client, settings.compression, &settings.temp, limit).await {
             Err(FullError::Etcd(error)) => Err(error),
@@ -241,7 +245,7 @@ async fn count_keys(context: &BackupContext, summary: &FullSummary) -> Option<i6
         return summary.keys;
     }
     let revision = summary.revision;
-    let counted = context.connector.count_keys(revision).await;
+    let counted = Session::new(&context.etcd).count_keys(revision).await;
     counted
         .inspect_err(|error| debug!(revision, %error, "the manifest gets no number of keys"))
         .ok()
@@ -256,6 +260,9 @@ pub(super) async fn store_delta(
     unattributed_fulls: Arc<[SnapshotName]>,
 ) -> UploadResult {
     let (start, last) = (delta.start, delta.summary.last_revision);
+    if context.etcd.member().is_none() {
+        Box::pin(rivals::check_none_is_ahead(&context, &fence)).await?;
+    }
     let name = SnapshotName::delta(start, last, delta.closed_at, context.settings.compression);
     let body = || async {
         full_presence::check_newest(&context).await?;

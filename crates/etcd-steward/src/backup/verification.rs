@@ -38,7 +38,7 @@ use tokio::{
 use tracing::{debug, warn};
 
 use super::{context::BackupContext, prefix::PrefixClusters, secrets};
-use crate::backup_handle::NewestChain;
+use crate::{backup_handle::NewestChain, etcd::logins::Logins};
 
 /// The delay of the first verification: a new backup owner has more urgent work.
 const FIRST_DELAY: Duration = Duration::from_secs(5);
@@ -82,7 +82,7 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
     let (mut was_unfit, mut backoff) = (false, Backoff::new(FIRST_RETRY, INTERVAL));
     loop {
         let full = state.borrow().chain.full.as_ref().map(|full| full.name.clone());
-        let login = (context.connector.login(), context.connector.next_logins());
+        let login = restore_logins(context);
         let verdict = verify_newest_chain(context).await;
         let is_unknown = matches!(verdict, ChainVerdict::Unknown(_));
         let is_unfit = verdict.needs_new_chain();
@@ -112,7 +112,7 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
         // New credentials for etcd can change whether a restore is refused, but cause no snapshot that would wake this
         // loop.
         let new_login = async {
-            while (context.connector.login(), context.connector.next_logins()) == login {
+            while restore_logins(context) == login {
                 sleep(secrets::CHECK_INTERVAL).await;
             }
         };
@@ -123,6 +123,12 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
             () = context.verified.recheck_requested() => {}
         }
     }
+}
+
+/// How a steward would log in after a restore. `None` if no steward has to: Druid doesn't run the cluster.
+fn restore_logins(context: &BackupContext) -> Option<(Credentials, Logins)> {
+    let connector = context.etcd.member()?;
+    Some((connector.login(), connector.next_logins()))
 }
 
 async fn verify_newest_chain(context: &BackupContext) -> ChainVerdict {
@@ -163,9 +169,10 @@ async fn check_restorable(context: &BackupContext, listing: Listing) -> Result<C
     let plan = verify_once(context, backups).await?;
     // Authentication is checked last, because retention needs the snapshots verified even if a restore would be
     // refused.
+    let (credentials, logins) = restore_logins(context).unzip();
     let destination = Destination {
-        credentials: Some(context.connector.login()),
-        logins: Some(context.connector.next_logins().of_spec().cloned().collect()),
+        credentials,
+        logins: logins.map(|logins| logins.of_spec().cloned().collect()),
         allows_auth_loss: context.settings.may_lose_auth,
         replaces: Replaces::LostData,
         ..Destination::default()

@@ -8,7 +8,7 @@ use etcd_launcher::files::is_out_of_space;
 use etcd_storage::delta;
 use service::{Reason, Retry};
 
-use crate::etcd::EtcdError;
+use crate::etcd::{EtcdError, endpoints::NoMember};
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -20,6 +20,8 @@ pub enum BackupError {
     },
     #[error(transparent)]
     Etcd(#[from] EtcdError),
+    #[error(transparent)]
+    NoMember(#[from] NoMember),
     /// The folder for temporary files can't be used.
     #[error("scratch space: {0}")]
     Scratch(#[from] std::io::Error),
@@ -66,6 +68,9 @@ pub enum BackupError {
     ClusterIdUnknown,
     #[error("this member doesn't lead the cluster any more")]
     NotLeader,
+    /// Another steward of a cluster that Druid doesn't run has stored this delta.
+    #[error("another steward has stored {0}")]
+    Overtaken(String),
     /// etcd has compacted history that no snapshot has.
     #[error("etcd has compacted revisions up to {0}, which no delta holds: a full snapshot is needed")]
     Compacted(i64),
@@ -99,7 +104,10 @@ impl Reason for BackupError {
         match self {
             Self::Store { source, .. } => source.reason(),
             Self::Etcd(error) | Self::Full(FullError::Etcd(error)) if error.is_login_refused() => LOCKED_OUT,
-            Self::Etcd(_) | Self::Full(FullError::Etcd(_)) | Self::WatchEnded(_) => "EtcdUnreachable",
+            Self::NoMember(error) if error.is_login_refused() => LOCKED_OUT,
+            Self::Etcd(_) | Self::NoMember(_) | Self::Full(FullError::Etcd(_)) | Self::WatchEnded(_) => {
+                "EtcdUnreachable"
+            }
             Self::Scratch(_) | Self::ScratchFull(_) | Self::Full(FullError::Scratch(_)) => "ScratchSpace",
             Self::Full(FullError::Damaged(_)) => "SnapshotDamaged",
             Self::Full(FullError::Database(_)) => "DatabaseUnreadable",
@@ -110,7 +118,7 @@ impl Reason for BackupError {
             Self::PrefixInUse { .. } => "PrefixInUse",
             Self::SnapshotMissing(_) => "SnapshotMissing",
             Self::ClusterIdUnknown => "ClusterIdUnknown",
-            Self::NotLeader => "NotOwner",
+            Self::NotLeader | Self::Overtaken(_) => "NotOwner",
             Self::Compacted(_) => "Compacted",
             Self::Timeout(_) => "Timeout",
             Self::NotYet { reason, .. } => reason,

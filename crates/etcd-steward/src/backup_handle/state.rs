@@ -9,6 +9,8 @@ use super::failures::{BackupFailure, BackupFailures};
 pub struct BackupState {
     /// Whether this steward is the backup owner.
     pub is_owner: bool,
+    /// When it has last become that.
+    pub owned_since: jiff::Timestamp,
     pub chain: NewestChain,
     /// The revision up to which the cluster's data is stored.
     pub last_stored_revision: i64,
@@ -26,6 +28,8 @@ pub struct BackupState {
     /// The last full snapshot that this steward has stored, and the state of authentication in it. It is kept here
     /// because write-only credentials don't allow reading it from the manifest.
     pub own_full_auth: Option<(SnapshotName, AuthState)>,
+    /// The state of authentication as etcd has last told it, for a steward that has no data directory to read it from.
+    pub told_auth: Option<AuthState>,
 }
 
 impl BackupState {

@@ -10,7 +10,7 @@ use etcd_client::Client;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Connector, EtcdError};
+use super::{EtcdError, target::Target};
 
 /// How long packets gather before the next read.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -26,14 +26,14 @@ static RUNTIME: LazyLock<io::Result<Handle>> = LazyLock::new(|| {
     Ok(handle)
 });
 
-/// Like [`Connector::local`], which is also the fallback if the process can't have another thread.
-pub(super) async fn connect_local(connector: &Connector) -> Result<Client, EtcdError> {
+/// Like [`Target::connect`], which is also the fallback if the process can't have another thread.
+pub(super) async fn connect(target: &Target) -> Result<Client, EtcdError> {
     if let Ok(runtime) = &*RUNTIME {
-        let connector = connector.clone();
-        let connecting = runtime.spawn(async move { connector.local().await });
+        let target = target.clone();
+        let connecting = runtime.spawn(async move { target.connect().await });
         if let Ok(connected) = AbortOnDropHandle::new(connecting).await {
             return connected;
         }
     }
-    Box::pin(connector.local()).await
+    target.connect().await
 }

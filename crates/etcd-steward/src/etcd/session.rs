@@ -1,4 +1,4 @@
-//! A connection to the steward's own member that chooses its login again when etcd refuses it. Authentication may be
+//! A connection to one member that chooses its login again when etcd refuses it. Authentication may be
 //! turned on, or the password may change, even between the login and the first request. The client library handles
 //! neither.
 
@@ -7,12 +7,12 @@ use std::sync::Arc;
 use etcd_client::Client;
 use tokio::sync::Mutex;
 
-use super::{Connector, EtcdError, batching};
+use super::{EtcdError, batching, count_keys, target::Target};
 
 /// Clones share the connection.
 #[derive(Clone)]
 pub struct Session {
-    connector: Arc<Connector>,
+    target: Target,
     client: Arc<Mutex<Option<Client>>>,
     is_batched: bool,
 }
@@ -25,26 +25,26 @@ impl std::fmt::Debug for Session {
 
 impl Session {
     /// Connects with the first request.
-    pub fn new(connector: &Connector) -> Self {
+    pub fn new(target: impl Into<Target>) -> Self {
         Self {
-            connector: Arc::new(connector.clone()),
+            target: target.into(),
             client: Arc::default(),
             is_batched: false,
         }
     }
 
     /// Connects at once.
-    pub async fn local(connector: &Connector) -> Result<Self, EtcdError> {
-        let session = Self::new(connector);
+    pub async fn open(target: impl Into<Target>) -> Result<Self, EtcdError> {
+        let session = Self::new(target);
         session.client().await?;
         Ok(session)
     }
 
     /// Like [`Self::new`], with a connection that is [read in batches](batching).
-    pub(super) fn batched(connector: &Connector) -> Self {
+    pub(super) fn batched(target: &Target) -> Self {
         Self {
             is_batched: true,
-            ..Self::new(connector)
+            ..Self::new(target)
         }
     }
 
@@ -69,14 +69,20 @@ impl Session {
         }
     }
 
+    /// [Counts the keys](count_keys) at a revision.
+    pub async fn count_keys(&self, revision: i64) -> Result<i64, EtcdError> {
+        self.request(|client| async move { count_keys(&client, revision).await })
+            .await
+    }
+
     async fn client(&self) -> Result<Client, EtcdError> {
         if let Some(client) = self.client.lock().await.clone() {
             return Ok(client);
         }
         let client = if self.is_batched {
-            Box::pin(batching::connect_local(&self.connector)).await?
+            Box::pin(batching::connect(&self.target)).await?
         } else {
-            Box::pin(self.connector.local()).await?
+            self.target.connect().await?
         };
         *self.client.lock().await = Some(client.clone());
         Ok(client)

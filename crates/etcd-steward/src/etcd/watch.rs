@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status};
 use tracing::Instrument as _;
 
-use super::{CALL_TIMEOUT, Connector, EtcdError, call_on_keys, session::Session};
+use super::{CALL_TIMEOUT, EtcdError, call_on_keys, session::Session, target::Target};
 
 /// The largest response that is taken in one piece, unless it deletes many keys.
 const MAX_WHOLE_BYTES: usize = 16 << 20;
@@ -40,7 +40,7 @@ enum Mode {
 /// What a watch asks of etcd.
 #[derive(Debug, Clone)]
 struct Request {
-    connector: Connector,
+    target: Target,
     /// `None` for all keys.
     key: Option<Vec<u8>>,
     /// The first revision that hasn't been returned.
@@ -51,9 +51,9 @@ struct Request {
 }
 
 impl Request {
-    fn all_keys(connector: &Connector, start: i64) -> Self {
+    fn all_keys(target: impl Into<Target>, start: i64) -> Self {
         Self {
-            connector: connector.clone(),
+            target: target.into(),
             key: None,
             next: start,
             mode: Mode::Whole,
@@ -66,7 +66,7 @@ impl Request {
         let mut limit = MAX_WHOLE_BYTES;
         if self.mode == Mode::MassDeletion {
             // If the keys can't be counted, the watch falls back to fragments, which are slower but lose nothing.
-            let deleted = Box::pin(keys_lost_since(&self.connector, self.next - 1)).await;
+            let deleted = Box::pin(keys_lost_since(&self.target, self.next - 1)).await;
             match deleted.unwrap_or(0).saturating_mul(BYTES_PER_DELETED_KEY) {
                 bytes if bytes < MAX_WHOLE_BYTES => self.mode = Mode::Fragments,
                 bytes => limit = bytes.saturating_add(limit),
@@ -81,9 +81,9 @@ impl Request {
             (options, limit) = (options.with_fragment(), usize::MAX);
         }
         let session = if self.is_batched {
-            Session::batched(&self.connector)
+            Session::batched(&self.target)
         } else {
-            Session::new(&self.connector)
+            Session::new(&self.target)
         };
         let (confirmation, stream) =
             create(&session, self.key.as_deref().unwrap_or_default(), &options, limit).await?;
@@ -135,7 +135,7 @@ enum Connection {
     Opening(AbortOnDropHandle<Result<Watch, EtcdError>>),
 }
 
-/// A watch of this steward's own member. A response may end within a revision: it is then marked as a fragment.
+/// A watch of one member. A response may end within a revision: it is then marked as a fragment.
 #[derive(Debug)]
 pub struct Watch {
     request: Request,
@@ -146,15 +146,15 @@ pub struct Watch {
 
 impl Watch {
     /// Watches all keys from revision `start` on.
-    pub async fn all_keys(connector: &Connector, start: i64) -> Result<Self, EtcdError> {
-        Request::all_keys(connector, start).open().await
+    pub async fn all_keys(target: impl Into<Target>, start: i64) -> Result<Self, EtcdError> {
+        Request::all_keys(target, start).open().await
     }
 
     /// As [`Self::all_keys`], for a watch that lasts. It takes less CPU time, and each event comes a few milliseconds later.
-    pub async fn batched(connector: &Connector, start: i64) -> Result<Self, EtcdError> {
+    pub async fn batched(target: impl Into<Target>, start: i64) -> Result<Self, EtcdError> {
         let request = Request {
             is_batched: true,
-            ..Request::all_keys(connector, start)
+            ..Request::all_keys(target, start)
         };
         request.open().await
     }
@@ -240,8 +240,9 @@ impl Watch {
 }
 
 /// How many keys etcd had at `revision` beyond those that it has now. `None` if it has more now, or doesn't say.
-async fn keys_lost_since(connector: &Connector, revision: i64) -> Option<usize> {
-    let (then, now) = tokio::try_join!(connector.count_keys(revision), connector.count_keys(0)).ok()?;
+async fn keys_lost_since(target: &Target, revision: i64) -> Option<usize> {
+    let session = Session::new(target);
+    let (then, now) = tokio::try_join!(session.count_keys(revision), session.count_keys(0)).ok()?;
     usize::try_from(then - now).ok()
 }
 
@@ -253,11 +254,11 @@ fn is_too_large(error: &etcd_client::Error) -> bool {
 
 /// Whether etcd shows that `key` was deleted at `revision`. At the compact revision only a watch can, and not with
 /// every release, so `false` proves nothing.
-pub async fn has_deletion(connector: &Connector, key: Vec<u8>, revision: i64) -> Result<bool, EtcdError> {
+pub async fn has_deletion(target: impl Into<Target>, key: Vec<u8>, revision: i64) -> Result<bool, EtcdError> {
     let is_at_revision = |event: &PbEvent| event.kv.as_ref().is_some_and(|kv| kv.mod_revision == revision);
     let request = Request {
         key: Some(key),
-        ..Request::all_keys(connector, revision)
+        ..Request::all_keys(target, revision)
     };
     let events = request.open().await?.past_events().await?;
     Ok(events

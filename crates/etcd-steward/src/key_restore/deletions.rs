@@ -13,18 +13,14 @@ use etcd_backup::{
 use etcd_client::{ResponseHeader, WatchFilterType, WatchOptions, WatchStream};
 use etcd_storage::object::RestoreTarget;
 use sha2::{Digest as _, Sha256};
-use snapstore::SnapshotKind;
 use tokio::{
     task::spawn_blocking,
     time::{Instant, timeout, timeout_at},
 };
 
-use super::{error::KeyRestoreError, source};
+use super::{error::KeyRestoreError, site::Site, source};
 use crate::{
-    backup_handle::{BackupHandle, SnapshotMarks},
-    bootstrap::source_check::rules_for_keys,
-    etcd::{CALL_TIMEOUT, Connector, EtcdError, call, session::Session, watch},
-    member::MemberContext,
+    etcd::{CALL_TIMEOUT, EtcdError, call, session::Session, target::Target, watch},
     operations::ProgressReporter,
 };
 
@@ -38,8 +34,7 @@ type KeyHash = [u8; 32];
 
 pub(super) struct Deletions<'a> {
     prefix: &'a [u8],
-    context: &'a MemberContext,
-    backups: &'a BackupHandle,
+    site: &'a Site,
     progress: &'a ProgressReporter,
     keys: HashSet<KeyHash>,
     /// All deletions up to this revision are in `keys`.
@@ -51,14 +46,12 @@ impl<'a> Deletions<'a> {
     pub(super) fn after(
         revision: i64,
         prefix: &'a [u8],
-        context: &'a MemberContext,
-        backups: &'a BackupHandle,
+        site: &'a Site,
         progress: &'a ProgressReporter,
     ) -> Self {
         Self {
             prefix,
-            context,
-            backups,
+            site,
             progress,
             keys: HashSet::new(),
             known_until: revision,
@@ -70,7 +63,7 @@ impl<'a> Deletions<'a> {
         self.keys.contains(&hash(key))
     }
 
-    /// Learns all deletions up to `revision`, which this steward's member has applied.
+    /// Learns all deletions up to `revision`, which the member has applied.
     pub(super) async fn catch_up(&mut self, revision: i64) -> Result<(), KeyRestoreError> {
         while self.known_until < revision {
             let watched = timeout(CATCH_UP_TIMEOUT, self.watch_until(revision)).await;
@@ -89,7 +82,7 @@ impl<'a> Deletions<'a> {
             // compact revision. This way, only a deletion that is already known can be lost.
             None => self
                 .watch
-                .insert(watch_deletions(&self.context.connector, self.prefix, self.known_until).await?),
+                .insert(watch_deletions(&self.site.etcd, self.prefix, self.known_until).await?),
         };
         while self.known_until < revision {
             call(CALL, CALL_TIMEOUT, watch.request_progress()).await?;
@@ -126,17 +119,10 @@ impl<'a> Deletions<'a> {
     /// Reads the deletions after `known_until` from the deltas, after etcd has compacted them. Fails unless the backups
     /// continue from there without a gap.
     async fn read_backups(&mut self) -> Result<(), KeyRestoreError> {
-        let (store, since) = (Arc::clone(&self.backups.store), self.known_until);
-        let rules = rules_for_keys(self.context, RestorePoint::default())
-            .await
-            .map_err(io::Error::other)?;
-        let is_owner = self.backups.accepts_requests();
-        if is_owner {
-            self.backups
-                .take(SnapshotKind::Delta, SnapshotMarks::default())
-                .await?;
-        }
-        let (query, _stop_on_drop) = source::query(self.context, self.prefix, self.progress);
+        let (store, since) = (Arc::clone(&self.site.store), self.known_until);
+        let rules = self.site.rules(RestorePoint::default()).await?;
+        let is_owner = self.site.flush().await?;
+        let (query, _stop_on_drop) = source::query(self.site, self.prefix, self.progress);
         let read = spawn_blocking(move || {
             let (mut logged, span) = (
                 LoggedDeletions::default(),
@@ -167,15 +153,14 @@ impl<'a> Deletions<'a> {
 
 /// Opens a watch for deletions, and waits until etcd has confirmed it. Before that, a progress notification could
 /// overtake the first events.
-async fn watch_deletions(connector: &Connector, prefix: &[u8], start: i64) -> Result<WatchStream, EtcdError> {
+async fn watch_deletions(etcd: &Target, prefix: &[u8], start: i64) -> Result<WatchStream, EtcdError> {
     let options = WatchOptions::new()
         .with_prefix()
         .with_start_revision(start)
         .with_filters([WatchFilterType::NoPut]);
     // Responses may have any size, since deletions carry no values. `etcd::Watch` isn't used, because it reopens the
     // watch after a large response, perhaps at the compact revision.
-    let (_confirmation, deletions) =
-        watch::create(&Session::new(connector), prefix, &options, usize::MAX).await?;
+    let (_confirmation, deletions) = watch::create(&Session::new(etcd), prefix, &options, usize::MAX).await?;
     Ok(deletions)
 }
 

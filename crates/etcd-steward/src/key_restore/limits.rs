@@ -1,6 +1,6 @@
 //! What fits into a transaction, and into the database.
 
-use crate::etcd_config::running::RunningConfig;
+use crate::etcd_config::running::{DEFAULT_QUOTA_BYTES, RunningConfig};
 
 /// etcd's defaults.
 const DEFAULT_MAX_TXN_OPS: usize = 128;
@@ -19,20 +19,29 @@ const PAGE_HEADER_BYTES: u64 = 16;
 const RECORD_OVERHEAD: u64 = 64;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
+pub struct Limits {
     pub(super) quota: u64,
     max_txn_ops: usize,
     max_request_bytes: usize,
 }
 
 impl Limits {
-    pub(super) fn of(config: &RunningConfig) -> Self {
-        let option = |name| usize::try_from(config.option(name)?.as_u64()?).ok();
+    /// What is `None` has etcd's default.
+    pub fn new(quota: Option<u64>, max_txn_ops: Option<usize>, max_request_bytes: Option<usize>) -> Self {
         Self {
-            quota: config.quota_bytes(),
-            max_txn_ops: option("max-txn-ops").unwrap_or(DEFAULT_MAX_TXN_OPS),
-            max_request_bytes: option("max-request-bytes").unwrap_or(DEFAULT_MAX_REQUEST_BYTES),
+            quota: quota.unwrap_or(DEFAULT_QUOTA_BYTES),
+            max_txn_ops: max_txn_ops.unwrap_or(DEFAULT_MAX_TXN_OPS),
+            max_request_bytes: max_request_bytes.unwrap_or(DEFAULT_MAX_REQUEST_BYTES),
         }
+    }
+
+    pub fn of(config: &RunningConfig) -> Self {
+        let option = |name| usize::try_from(config.option(name)?.as_u64()?).ok();
+        Self::new(
+            Some(config.quota_bytes()),
+            option("max-txn-ops"),
+            option("max-request-bytes"),
+        )
     }
 
     /// Whether a batch of `keys` keys, which add `bytes` to the request, is small enough for one transaction.

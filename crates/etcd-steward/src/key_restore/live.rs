@@ -1,6 +1,6 @@
 //! Reads and writes the keys of the running cluster.
 
-use std::{path::PathBuf, slice, time::Duration};
+use std::{slice, time::Duration};
 
 use api::v1alpha1::Alarm;
 use etcd_backup::restore::Refusal;
@@ -12,13 +12,12 @@ use steward_proto::v1::KeysPreview;
 use super::{
     error::KeyRestoreError,
     limits::Limits,
+    site::Site,
     verdict::{Entry, LiveKey},
 };
 use crate::{
     etcd::{self, CALL_TIMEOUT, EtcdError, call, call_on_keys, hex_id, session::Session},
     maintenance::has_space,
-    member::MemberContext,
-    volume,
 };
 
 /// This is longer than etcd's own timeout, so that etcd's more specific error arrives first.
@@ -27,21 +26,21 @@ const TXN_TIMEOUT: Duration = Duration::from_secs(30);
 /// may be much larger. Beyond this limit, the keys are read one at a time.
 const MAX_ANSWER_BYTES: usize = 8 << 20;
 
-/// A connection to the running cluster through this steward's member. Reads fail if the cluster ID changes.
-pub(super) struct LiveKeys {
+/// A connection to the running cluster through one member. Reads fail if the cluster ID changes.
+pub(super) struct LiveKeys<'a> {
     session: Session,
     cluster_id: u64,
-    volume: PathBuf,
+    site: &'a Site,
 }
 
-impl LiveKeys {
-    /// Connects to the local member. Fails if `consent` is for another cluster, or for a revision that this cluster
+impl<'a> LiveKeys<'a> {
+    /// Fails if `consent` is for another cluster, or for a revision that this cluster
     /// hasn't reached.
     pub(super) async fn connect(
-        context: &MemberContext,
+        site: &'a Site,
         consent: Option<&KeysPreview>,
     ) -> Result<Self, KeyRestoreError> {
-        let session = Session::local(&context.connector).await?;
+        let session = Session::open(&site.etcd).await?;
         let cluster_id = status(&session)
             .await?
             .header()
@@ -49,7 +48,7 @@ impl LiveKeys {
         let live = Self {
             session,
             cluster_id,
-            volume: context.volume.clone(),
+            site,
         };
         if let Some(consent) = consent
             && (consent.cluster_id != live.cluster_id() || consent.revision > live.revision().await?)
@@ -83,7 +82,7 @@ impl LiveKeys {
                 quota: limits.quota,
             });
         }
-        if size - file > volume::spare_bytes(&self.volume) {
+        if self.site.spare_bytes().is_some_and(|spare| size - file > spare) {
             return Err(Refusal::VolumeTooSmall("the keys".to_owned()).into());
         }
         Ok(())

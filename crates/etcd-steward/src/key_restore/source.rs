@@ -9,11 +9,8 @@ use etcd_backup::{
 use tokio::task::spawn_blocking;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{error::KeyRestoreError, limits::Limits, verdict::Entry};
-use crate::{
-    backup_handle::BackupHandle, bootstrap::source_check::rules_for_keys, member::MemberContext,
-    operations::ProgressReporter, volume,
-};
+use super::{error::KeyRestoreError, limits::Limits, site::Site, verdict::Entry};
+use crate::{operations::ProgressReporter, volume};
 
 pub(super) struct Source {
     /// The reader of the keys. It is `None` while a blocking thread has it.
@@ -28,17 +25,14 @@ pub(super) struct Source {
 impl Source {
     /// Reads and verifies the snapshots that lead to `point`.
     pub(super) async fn read(
-        context: &MemberContext,
-        backups: &BackupHandle,
+        site: &Site,
         prefix: &[u8],
         point: RestorePoint,
         progress: &ProgressReporter,
     ) -> Result<Self, KeyRestoreError> {
-        let rules = rules_for_keys(context, point.clone())
-            .await
-            .map_err(io::Error::other)?;
-        let (query, _stop_on_drop) = query(context, prefix, progress);
-        let mut backups = Backups::open(&backups.store, rules).await?;
+        let rules = site.rules(point.clone()).await?;
+        let (query, _stop_on_drop) = query(site, prefix, progress);
+        let mut backups = Backups::open(&site.store, rules).await?;
         let (plan, keys) = keys::at(&mut backups, &query).await.map_err(reader_error)?;
         let caveats = keys::caveats(&backups, &point, &plan, keys.revision());
         Ok(Self {
@@ -95,15 +89,10 @@ impl Source {
     }
 }
 
-/// Builds a query that is canceled when the guard is dropped. Its temporary files go to the data volume, which is sized
-/// for a second database, while the scratch space is sized only for a compressed one.
-pub(super) fn query(
-    context: &MemberContext,
-    prefix: &[u8],
-    progress: &ProgressReporter,
-) -> (Query, DropGuard) {
-    let mut query = Query::new(Selection::Prefix(prefix.to_vec()), context.volume.clone());
-    query.options.scratch_limit = Some(volume::spare_bytes(&context.volume));
+/// Builds a query that is canceled when the guard is dropped.
+pub(super) fn query(site: &Site, prefix: &[u8], progress: &ProgressReporter) -> (Query, DropGuard) {
+    let mut query = Query::new(Selection::Prefix(prefix.to_vec()), site.temp.clone());
+    query.options.scratch_limit = site.spare_bytes();
     let (stop, progress) = (CancellationToken::new(), progress.clone());
     let stop_on_drop = stop.clone().drop_guard();
     query.on_progress = Arc::new(move |read| {

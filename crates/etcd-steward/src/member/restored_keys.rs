@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use tracing::debug;
 
 use super::status::Status;
-use crate::etcd::Connector;
+use crate::etcd::{Connector, session::Session};
 
 /// How long after a restore the count is tried. etcd may need minutes to load a large database, but much later the
 /// restored revision is compacted, and can't be read.
@@ -16,7 +16,7 @@ pub(super) async fn count(connector: &Connector, status: &Status) {
     let Some(revision) = status.read(uncounted_revision) else {
         return;
     };
-    match connector.count_keys(revision).await {
+    match Session::new(connector).count_keys(revision).await {
         Ok(keys) => status.update(|member| {
             if let Some(restoration) = &mut member.last_restoration {
                 restoration.keys = Some(keys);

@@ -13,7 +13,7 @@ use super::{Api, error::ApiError, recovery::restore_point};
 use crate::{
     backup::OfflineSnapshots,
     backup_handle::{BackupHandle, SnapshotMarks},
-    key_restore::KeyRestore,
+    key_restore::{KeyRestore, Limits, Site},
     maintenance::{MaintenanceError, Selection, Threshold},
     member::rewind,
     operations::{OperationFailure, OperationRequest},
@@ -162,9 +162,11 @@ impl Api {
         check_request_id(&wanted.request_id)?;
         let point = wanted.point.as_ref().and_then(restore_point);
         let restore = KeyRestore {
-            context: self.context.clone(),
-            backups: self.backups()?.clone(),
-            config: self.running_config.clone(),
+            site: Site::of_member(
+                self.context.clone(),
+                self.backups()?.clone(),
+                Limits::of(&self.running_config),
+            ),
             prefix: parse_key(&wanted.prefix),
             point: point.ok_or_else(|| invalid("point", "set snapshot, revision or time"))?,
             overwrite: wanted.overwrite,

@@ -36,7 +36,7 @@ use tokio::time::timeout;
 
 use super::{Api, members};
 use crate::{
-    etcd::{self, hex_id},
+    etcd::{self, hex_id, session::Session},
     volume::recovery_mark,
 };
 
@@ -195,7 +195,7 @@ impl Api {
         Some(RecoveredCluster {
             cluster_id: status.cluster_of_recovery(recovery_uid)?.to_owned(),
             data_revision: status.last_restoration.as_ref()?.revision?,
-            keys: self.context.connector.count_keys(0).await.ok()?,
+            keys: Session::new(&self.context.connector).count_keys(0).await.ok()?,
         })
     }
 

@@ -100,7 +100,7 @@ fn spawn_backups(
         store,
         secondary: stores::secondary(setup)?,
         settings,
-        connector: context.connector.clone(),
+        etcd: (&context.connector).into(),
         status: context.status.clone(),
         kubernetes: context.kubernetes.clone(),
         metrics: context.metrics.clone(),

@@ -215,9 +215,15 @@ fn exit_codes_tell_failures_from_wrong_usage() {
         .exits(2)
         .prints(&["unsupported storage provider"]);
     run(["dump"]).exits(2);
-    run(["snapshot", "--store-provider=Local"])
-        .exits(2)
-        .prints(&["--once"]);
+    for flags in [
+        &["--final"][..],
+        &["--once", "--max-backups=3"],
+        &["--once", "--delta-snapshot-period=1s"],
+    ] {
+        run([&["snapshot", "--store-provider=Local"], flags].concat())
+            .exits(2)
+            .prints(&["--once"]);
+    }
     run(["--help"]).ok();
 }
 

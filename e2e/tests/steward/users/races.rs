@@ -8,7 +8,9 @@ use api::steward::auth;
 use axum::{Router, extract::Request};
 use etcd_backup::keyspace;
 use etcd_client::Client;
-use etcd_steward::etcd::{Connector, Consistency, list_members, revision, user::StewardUser, watch::Watch};
+use etcd_steward::etcd::{
+    Connector, Consistency, list_members, revision, session::Session, user::StewardUser, watch::Watch,
+};
 use serde_json::json;
 use tempfile::TempDir;
 use testkit::{
@@ -177,7 +179,11 @@ async fn reads_outlast_a_burst_of_changes() -> anyhow::Result<()> {
         let burst = [Change::TouchRoles; BURST];
         let mut client = race.connector.local().await?;
         ensure!(race.against(&burst, revision(&mut client)).await? == race.revision);
-        ensure!(race.against(&burst, race.connector.count_keys(0)).await? == 1);
+        ensure!(
+            race.against(&burst, Session::new(&race.connector).count_keys(0))
+                .await?
+                == 1
+        );
         let listing = list_members(&mut client, Consistency::Quorum);
         ensure!(race.against(&burst, listing).await?.members().len() == 1);
         let hashing = keyspace::hash(&client, race.revision);
@@ -200,7 +206,11 @@ async fn a_watch_outlasts_a_burst_of_changes() -> anyhow::Result<()> {
 async fn a_read_and_a_watch_outlast_the_start_of_authentication() -> anyhow::Result<()> {
     let start = [Change::EnableAuthentication];
     let race = Race::start("3.6", Tokens::Simple).await?;
-    ensure!(race.against(&start, race.connector.count_keys(0)).await? == 1);
+    ensure!(
+        race.against(&start, Session::new(&race.connector).count_keys(0))
+            .await?
+            == 1
+    );
     let race = Race::start("3.6", Tokens::Simple).await?;
     race.against(&start, race.watch_the_key()).await
 }

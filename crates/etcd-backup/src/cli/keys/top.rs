@@ -39,6 +39,7 @@ const PIPE_BYTES: usize = 1 << 20;
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("endpoints", |flag| flag
     .default_value(None)
+    .env(None)
     .conflicts_with_all(["provider", "db", "at"])
     .help("Client URLs of a running etcd, to read instead of a store. The most current member answers")))]
 pub struct Args {

@@ -1,6 +1,6 @@
 //! The flags of `restore`: the state to restore, the directory, and the new cluster.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use etcd_storage::{
     cluster::NewCluster, full::IntegrityOverrides, mvcc::MAX_START_REVISION, schema::MinorVersion,
@@ -8,6 +8,7 @@ use etcd_storage::{
 use jiff::Timestamp;
 use user_input::time_flags::{self, Point};
 
+use super::product::Product;
 use crate::{
     cli::{error::CliError, output::Output, store::StoreArgs},
     restore::{Destination, OnDamage, RestorePoint, Rules, unique_cluster_token, unreached_raft_index},
@@ -24,10 +25,17 @@ pub struct Args {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["provider", "RestorePointArgs", "fallback"])]
     pub(super) db: Option<PathBuf>,
     /// The data directory to create. It must be empty or missing.
-    #[arg(long, short = 'd')]
-    pub(super) data_dir: PathBuf,
+    #[arg(long, short = 'd', required_unless_present = "to_snapshot")]
+    data_dir: Option<PathBuf>,
+    /// Create the data directories of all members of --initial-cluster, as folders of --data-dir with their names. Raises the
+    /// revision.
+    #[arg(long, requires = "initial_cluster", conflicts_with = "name")]
+    all_members: bool,
+    /// Create one snapshot file in place of a data directory, for `etcdutl snapshot restore` or k3s. Raises the revision.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["data_dir", "all_members", "ClusterArgs"])]
+    to_snapshot: Option<PathBuf>,
     #[command(flatten)]
-    pub(super) cluster: ClusterArgs,
+    cluster: ClusterArgs,
     #[command(flatten)]
     pub(super) point: RestorePointArgs,
     /// If several Etcds have stored their backups in the same place: the UID of the one to restore. By
@@ -49,7 +57,8 @@ pub struct Args {
     #[arg(long)]
     pub(super) without_authentication: bool,
     /// Raise the revision by this number and mark all earlier revisions as compacted, so that watches and
-    /// caches notice the restore. The revision must stay below 2^62.
+    /// caches notice the restore. The revision must stay below 2^62. With --all-members and --to-snapshot, the default
+    /// takes it beyond all that clients can have seen.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..=MAX_START_REVISION))]
     pub(super) bump_revision: Option<i64>,
     /// TTL of leases whose TTL is in no snapshot. By default 30 seconds.
@@ -62,6 +71,65 @@ pub struct Args {
 }
 
 impl Args {
+    pub(super) fn product(&self) -> Product<'_> {
+        let folder = self.data_dir.as_deref().unwrap_or(Path::new(""));
+        match &self.to_snapshot {
+            Some(file) => Product::Snapshot(file),
+            None if self.all_members => Product::AllMembers(folder),
+            None => Product::Member(folder),
+        }
+    }
+
+    /// `source` returns a fingerprint of what is restored. If each member is restored by a command of its own, only a common
+    /// token makes them one cluster.
+    pub(super) fn new_cluster(
+        &self,
+        source: impl FnOnce() -> Result<u32, CliError>,
+    ) -> Result<RestoredCluster, CliError> {
+        let ClusterArgs {
+            name,
+            initial_cluster,
+            initial_cluster_token,
+            initial_advertise_peer_urls,
+        } = &self.cluster;
+        let members = match initial_cluster {
+            None => vec![(name.clone(), initial_advertise_peer_urls.clone())],
+            Some(text) => parse_members(text)?,
+        };
+        let (token, index) = match initial_cluster_token {
+            Some(token) => (token.clone(), 0),
+            None if members.len() == 1 || self.all_members => {
+                (unique_cluster_token(), unreached_raft_index())
+            }
+            None => (format!("restore-{:08x}", source()?), 0),
+        };
+        let mut member = name.clone();
+        if self.all_members {
+            if let Some((name, _)) = members
+                .iter()
+                .find(|(name, _)| Path::new(name).file_name() != Some(name.as_ref()))
+            {
+                return Err(CliError::Usage(format!(
+                    "--initial-cluster: {name:?} can't be the name of a folder"
+                )));
+            }
+            member = members.first().map_or(member, |(name, _)| name.clone());
+        }
+        let cluster = NewCluster::new(&token, members)
+            .map_err(|error| CliError::Usage(format!("--initial-cluster: {error}")))?
+            .with_log_after(index);
+        if cluster.member(&member).is_none() {
+            return Err(CliError::Usage(format!(
+                "--initial-cluster has no member {member:?}"
+            )));
+        }
+        Ok(RestoredCluster {
+            cluster,
+            token,
+            member,
+        })
+    }
+
     pub(super) fn rules(&self) -> Rules {
         Rules {
             point: self.point.restore_point(),
@@ -89,17 +157,17 @@ impl Args {
 
 /// The new cluster, with etcd's own flags.
 #[derive(Debug, clap::Args)]
-pub(super) struct ClusterArgs {
+struct ClusterArgs {
     /// Name of the member.
     #[arg(long, default_value = "default")]
-    pub(super) name: String,
+    name: String,
     /// All members as NAME=URL,…; a member with several URLs occurs several times. By default only this
     /// member.
     #[arg(long, value_name = "MEMBERS")]
     initial_cluster: Option<String>,
     /// The IDs of the cluster and its members are derived from this token and the peer URLs. All members of
     /// one restore need the same token, and no other cluster may have had it: otherwise members and clients
-    /// of the old cluster take the restored one for theirs. By default a new token; with several
+    /// of the old cluster take the restored one for theirs. By default a new token; for one of several
     /// members, one that is derived from what is restored.
     #[arg(long, value_name = "TOKEN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     initial_cluster_token: Option<String>,
@@ -144,41 +212,8 @@ impl RestorePointArgs {
 pub(super) struct RestoredCluster {
     pub(super) cluster: NewCluster,
     pub(super) token: String,
-}
-
-impl ClusterArgs {
-    /// `source` returns a fingerprint of what is restored. Each member is restored by a command of its own, and only a
-    /// common token makes them one cluster.
-    pub(super) fn new_cluster(
-        &self,
-        source: impl FnOnce() -> Result<u32, CliError>,
-    ) -> Result<RestoredCluster, CliError> {
-        let own = (self.name.clone(), self.initial_advertise_peer_urls.clone());
-        let members = match &self.initial_cluster {
-            None => vec![own],
-            Some(text) => parse_members(text)?,
-        };
-        let (token, index) = match &self.initial_cluster_token {
-            Some(token) => (token.clone(), 0),
-            None if members.len() == 1 => (unique_cluster_token(), unreached_raft_index()),
-            None => (format!("restore-{:08x}", source()?), 0),
-        };
-        let cluster = NewCluster::new(&token, members)
-            .map_err(|error| CliError::Usage(format!("--initial-cluster: {error}")))?
-            .with_log_after(index);
-        if cluster.member(&self.name).is_none() {
-            let name = &self.name;
-            return Err(CliError::Usage(format!(
-                "--initial-cluster has no member {name:?}"
-            )));
-        }
-        Ok(RestoredCluster { cluster, token })
-    }
-
-    /// Fails if the flags describe no cluster.
-    pub(super) fn check(&self) -> Result<(), CliError> {
-        self.new_cluster(|| Ok(0)).map(drop)
-    }
+    /// The member whose data directory is restored from the source.
+    pub(super) member: String,
 }
 
 /// Parses NAME=URL,…. A member with several URLs occurs several times.

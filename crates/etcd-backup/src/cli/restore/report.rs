@@ -2,14 +2,14 @@
 
 use std::{
     io::{self, Write},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use etcd_storage::restore::Restored;
 use indicatif::HumanBytes;
 use serde::Serialize;
 
-use super::Args;
+use super::{Args, flags::RestoredCluster, product::Product};
 use crate::{
     cli::output::Report,
     restore::{Outcome, PinnedPlan, RestoredAuth, RevisionRange, UnusableSnapshot},
@@ -18,7 +18,8 @@ use crate::{
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct RestoreReport {
-    data_dir: PathBuf,
+    #[serde(flatten)]
+    made: Made,
     revision: i64,
     /// Revision of the restored state: lower than `revision` if that was bumped.
     data_revision: i64,
@@ -37,12 +38,105 @@ pub(super) struct RestoreReport {
     plan: Option<PinnedPlan>,
     /// What else to know about the data, and about backups that weren't used.
     notes: Vec<String>,
-    cluster_id: String,
-    member_id: String,
-    initial_cluster_token: String,
     db_size: u64,
     leases: Leases,
     alarms_dropped: u64,
+}
+
+/// Where the product is, and which cluster starts from it.
+#[derive(Serialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum Made {
+    Member {
+        data_dir: PathBuf,
+        cluster_id: String,
+        member_id: String,
+        initial_cluster_token: String,
+    },
+    AllMembers {
+        data_dir: PathBuf,
+        cluster_id: String,
+        members: Vec<MadeMember>,
+        initial_cluster_token: String,
+    },
+    Snapshot {
+        file: PathBuf,
+    },
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MadeMember {
+    name: String,
+    member_id: String,
+    data_dir: PathBuf,
+}
+
+impl Made {
+    fn new(product: Product<'_>, new: RestoredCluster, restored: &Restored) -> Self {
+        let (cluster_id, initial_cluster_token) = (restored.cluster_id.to_string(), new.token);
+        match product {
+            Product::Member(path) => Self::Member {
+                data_dir: path.to_owned(),
+                cluster_id,
+                member_id: restored.member_id.to_string(),
+                initial_cluster_token,
+            },
+            Product::AllMembers(path) => {
+                let members = new.cluster.members().iter().map(|member| MadeMember {
+                    name: member.name().to_owned(),
+                    member_id: member.id().to_string(),
+                    data_dir: path.join(member.name()),
+                });
+                Self::AllMembers {
+                    data_dir: path.to_owned(),
+                    cluster_id,
+                    members: members.collect(),
+                    initial_cluster_token,
+                }
+            }
+            Product::Snapshot(path) => Self::Snapshot {
+                file: path.to_owned(),
+            },
+        }
+    }
+
+    fn path(&self) -> &Path {
+        match self {
+            Self::Member { data_dir, .. } | Self::AllMembers { data_dir, .. } => data_dir,
+            Self::Snapshot { file } => file,
+        }
+    }
+
+    fn write_cluster(&self, out: &mut dyn Write) -> io::Result<()> {
+        match self {
+            Self::Member {
+                cluster_id,
+                member_id,
+                initial_cluster_token: token,
+                ..
+            } => {
+                writeln!(out, "cluster {cluster_id}, member {member_id}, token {token}")
+            }
+            Self::AllMembers {
+                cluster_id,
+                members,
+                initial_cluster_token: token,
+                ..
+            } => {
+                writeln!(out, "cluster {cluster_id}, token {token}")?;
+                members.iter().try_for_each(|member| {
+                    writeln!(
+                        out,
+                        "member {} in {}",
+                        member.member_id,
+                        member.data_dir.display()
+                    )
+                })
+            }
+            Self::Snapshot { .. } => Ok(()),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -56,10 +150,15 @@ struct Leases {
 }
 
 impl RestoreReport {
-    pub(super) fn new(args: &Args, token: String, snapshots: Vec<String>, restored: &Restored) -> Self {
+    pub(super) fn new(
+        args: &Args,
+        new: RestoredCluster,
+        snapshots: Vec<String>,
+        restored: &Restored,
+    ) -> Self {
         let leases = &restored.leases;
         Self {
-            data_dir: args.data_dir.clone(),
+            made: Made::new(args.product(), new, restored),
             revision: restored.revision,
             data_revision: restored.data_revision,
             base_revision: restored.base_revision,
@@ -70,9 +169,6 @@ impl RestoreReport {
             plan: None,
             notes: leases.warning().into_iter().collect(),
             warning: restored.warnings.text(),
-            cluster_id: restored.cluster_id.to_string(),
-            member_id: restored.member_id.to_string(),
-            initial_cluster_token: token,
             db_size: restored.db_size,
             leases: Leases {
                 kept: leases.kept,
@@ -84,10 +180,10 @@ impl RestoreReport {
         }
     }
 
-    pub(super) fn of_plan(args: &Args, token: String, outcome: Outcome) -> Self {
+    pub(super) fn of_plan(args: &Args, new: RestoredCluster, outcome: Outcome) -> Self {
         let pinned = outcome.pin();
         let Outcome { plan, data, warnings } = outcome;
-        let mut report = Self::new(args, token, plan.names(), &data.restored);
+        let mut report = Self::new(args, new, plan.names(), &data.restored);
         report.notes.extend(warnings);
         Self {
             left_out: plan.left_out,
@@ -101,7 +197,7 @@ impl RestoreReport {
 
 impl Report for RestoreReport {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let (dir, size) = (self.data_dir.display(), HumanBytes(self.db_size));
+        let (dir, size) = (self.made.path().display(), HumanBytes(self.db_size));
         let (from, to) = (self.data_revision, self.revision);
         let raised = if to > from {
             format!(", raised to {to}")
@@ -109,12 +205,7 @@ impl Report for RestoreReport {
             String::new()
         };
         writeln!(out, "restored {dir} at revision {from}{raised} ({size})")?;
-        let token = &self.initial_cluster_token;
-        writeln!(
-            out,
-            "cluster {}, member {}, token {token}",
-            self.cluster_id, self.member_id
-        )?;
+        self.made.write_cluster(out)?;
         let base = self.snapshots.first().map_or("", String::as_str);
         writeln!(out, "from {base} and {} deltas", self.snapshots.len() - 1)?;
         for snapshot in &self.left_out {

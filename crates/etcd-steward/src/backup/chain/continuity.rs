@@ -36,7 +36,7 @@ use super::full_presence;
 use crate::{
     backup::context::BackupContext,
     backup_handle::BackupError,
-    etcd::{self, Connector, EtcdError, session::Session, watch::has_deletion},
+    etcd::{self, EtcdError, session::Session, target::Target, watch::has_deletion},
 };
 
 /// Whether a chain matches this cluster's history. The strings give the evidence, for messages to users.
@@ -169,7 +169,7 @@ async fn compare_full(
         return Ok(Continuity::Own);
     }
     if let Some(expected) = metadata.keys
-        && let Some(found) = unless_compacted(context.connector.count_keys(revision).await)?
+        && let Some(found) = unless_compacted(Session::new(&context.etcd).count_keys(revision).await)?
         && found != expected
     {
         return Ok(Continuity::Other(format!(
@@ -190,17 +190,17 @@ async fn compare_full(
             "the manifest of {name} names no key"
         )));
     };
-    let happened = unless_compacted(event_happened(&context.connector, key, revision, event).await)?;
+    let happened = unless_compacted(event_happened(&context.etcd, key, revision, event).await)?;
     Ok(by_last_event(happened, name))
 }
 
 /// Whether this cluster was restored, and its history begins at `revision`. A restore raises the revision without an
 /// event, and compacts all earlier ones, so a full snapshot at that revision has no last event to compare.
 async fn history_begins_at(context: &BackupContext, revision: i64) -> Result<bool, EtcdError> {
-    let connector = &context.connector;
+    let session = Session::new(&context.etcd);
     Ok(revision > MIN_REVISION_BUMP
-        && unless_compacted(connector.count_keys(revision - 1).await)?.is_none()
-        && unless_compacted(connector.count_keys(revision).await)?.is_some())
+        && unless_compacted(session.count_keys(revision - 1).await)?.is_none()
+        && unless_compacted(session.count_keys(revision).await)?.is_some())
 }
 
 /// `happened` is whether etcd has the snapshot's last event, or `None` if etcd has compacted that revision.
@@ -224,7 +224,7 @@ pub(in crate::backup) async fn last_event_happened(
 ) -> Result<Option<bool>, ReadError> {
     let event = read_last_event(context, delta).await?;
     let (revision, expected) = (event.mod_revision, delta::manifest_event(&event));
-    let happened = event_happened(&context.connector, event.key, revision, &expected).await;
+    let happened = event_happened(&context.etcd, event.key, revision, &expected).await;
     Ok(unless_compacted(happened)?)
 }
 
@@ -265,12 +265,12 @@ async fn last_event_of_full(
 /// Whether etcd's history has the event `expected` for `key` at `revision`. A put must match in revision, version and
 /// value. For a deletion, the key must be absent at `revision`, and present at the revision before.
 async fn event_happened(
-    connector: &Connector,
+    etcd: &Target,
     key: Vec<u8>,
     revision: i64,
     expected: &LastEvent,
 ) -> Result<bool, EtcdError> {
-    let session = Session::new(connector);
+    let session = Session::new(etcd);
     let get = async |revision| {
         let (key, options) = (&key, &GetOptions::new().with_revision(revision));
         let read =
@@ -284,7 +284,7 @@ async fn event_happened(
         (true, None) => match get(revision - 1).await {
             // To free space in a full database, the steward compacts at the very revision of a deletion. The revision
             // before is gone then, and only a watch can still show the deletion.
-            Err(error) if error.is_compacted() => Box::pin(has_deletion(connector, key, revision))
+            Err(error) if error.is_compacted() => Box::pin(has_deletion(etcd, key, revision))
                 .await?
                 .then_some(true)
                 .ok_or(error),

@@ -24,6 +24,15 @@ impl PrefixClaims {
         since.get(cluster).copied()
     }
 
+    /// Withdraws the claim of a cluster that has stored nothing. If it begins later, it must not seem to have run beside the
+    /// cluster that had precedence, or it would never count as its replacement.
+    pub(in crate::backup) fn withdraw(&self, cluster: &str) {
+        self.since
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(cluster);
+    }
+
     /// Sets the time since which this cluster stores its backups here. That time decides which of two clusters keeps
     /// the prefix, so it must survive a change of the owner: the cluster's own manifests count first, then an earlier
     /// claim of this process, and only then the clock.

@@ -130,6 +130,14 @@ impl SharedManifests {
         clusters
     }
 
+    /// Like [`Self::without_others`], but also removes the unattributed snapshots from before the cluster began.
+    pub(in crate::backup) fn only_of(&self, listing: Listing, own: &Origin) -> Listing {
+        let mut listing = self.without_others(listing, &own.cluster);
+        let is_earlier = |name: &SnapshotName| name.created_on < own.since && self.is_unattributed(name);
+        listing.snapshots.retain(|stored| !is_earlier(&stored.name));
+        listing
+    }
+
     /// Removes the snapshots of other clusters from a listing. Snapshots of unknown origin stay.
     pub(in crate::backup) fn without_others(&self, mut listing: Listing, own_cluster: &str) -> Listing {
         listing

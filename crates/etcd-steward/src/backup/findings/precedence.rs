@@ -129,8 +129,13 @@ pub(in crate::backup) fn must_yield_to<'a>(
 
 /// Whether a snapshot was taken so recently that its cluster must be assumed to exist.
 pub(in crate::backup) fn is_recent(taken: Timestamp, delta_period: Duration, now: Timestamp) -> bool {
-    let max_age = (2 * delta_period).min(MAX_RECENT_AGE);
-    now.duration_since(taken) < SignedDuration::try_from(max_age).unwrap_or(SignedDuration::MAX)
+    now.duration_since(taken)
+        < SignedDuration::try_from(recent_age(delta_period)).unwrap_or(SignedDuration::MAX)
+}
+
+/// For so long a snapshot [is recent](is_recent).
+pub(in crate::backup) fn recent_age(delta_period: Duration) -> Duration {
+    (2 * delta_period).min(MAX_RECENT_AGE)
 }
 
 /// Finds a later cluster of another Etcd that can't tell that this one is alive, because this one has stored nothing

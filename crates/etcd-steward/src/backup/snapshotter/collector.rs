@@ -19,8 +19,9 @@ use crate::{
     backup::delta::Delta,
     backup_handle::BackupError,
     etcd::{
-        CALL_TIMEOUT, Connector, call, revision,
+        CALL_TIMEOUT, call, revision,
         session::Session,
+        target::Target,
         watch::{Watch, is_delete},
     },
 };
@@ -70,14 +71,14 @@ impl std::fmt::Debug for Collector {
 impl Collector {
     /// Watches all events after revision `base`, which were written after `since`.
     pub(super) async fn watch(
-        connector: &Connector,
+        etcd: &Target,
         base: i64,
         since: Timestamp,
         compression: Compression,
     ) -> Result<Self, BackupError> {
         let mut collector = Self {
-            session: Session::local(connector).await?,
-            watch: Watch::batched(connector, base + 1).await?,
+            session: Session::open(etcd).await?,
+            watch: Watch::batched(etcd, base + 1).await?,
             lag: WatchLag { since, until: None },
             delta: NextDelta::new(base, compression),
             lease_ttls: HashMap::new(),

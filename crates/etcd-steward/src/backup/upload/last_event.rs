@@ -10,25 +10,26 @@ use snapstore::manifest::LastEvent;
 use tracing::debug;
 
 use crate::etcd::{
-    Connector, EtcdError,
+    EtcdError,
+    target::Target,
     watch::{Watch, is_delete},
 };
 
 /// Returns an event of `revision`, or `None` if there is no usable one, or if etcd fails.
-pub(super) async fn last_event(connector: &Connector, revision: i64) -> Option<LastEvent> {
+pub(super) async fn last_event(etcd: &Target, revision: i64) -> Option<LastEvent> {
     // Nothing was written yet.
     if revision <= 1 {
         return None;
     }
-    let event = watch_revision(connector, revision).await;
+    let event = watch_revision(etcd, revision).await;
     event
         .inspect_err(|error| debug!(revision, %error, "the manifest gets no event"))
         .ok()
         .flatten()
 }
 
-async fn watch_revision(connector: &Connector, revision: i64) -> Result<Option<LastEvent>, EtcdError> {
-    let events = Watch::all_keys(connector, revision).await?.past_events().await?;
+async fn watch_revision(etcd: &Target, revision: i64) -> Result<Option<LastEvent>, EtcdError> {
+    let events = Watch::all_keys(etcd, revision).await?.past_events().await?;
     Ok(choose(&events, revision))
 }
 

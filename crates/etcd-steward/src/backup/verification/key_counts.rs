@@ -29,7 +29,10 @@ use snapstore::SnapshotName;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
-use crate::backup::{context::BackupContext, findings::plausible_fulls::Plausibility};
+use crate::{
+    backup::{context::BackupContext, findings::plausible_fulls::Plausibility},
+    backup_handle::SnapshotMarks,
+};
 
 /// The time until the next comparison while deltas that may explain a loss are still being stored.
 const PENDING_DELTAS_INTERVAL: Duration = Duration::from_secs(10);
@@ -91,6 +94,14 @@ async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapst
             let loss = first_loss(&compared).unwrap_or(loss);
             if may_be_explained(context, loss) {
                 return Ok(PENDING_DELTAS_INTERVAL);
+            }
+            if context.settings.accepted_loss.as_ref() == Some(&loss.full) {
+                let marks = SnapshotMarks {
+                    accepts_fewer_keys: true,
+                    ..SnapshotMarks::default()
+                };
+                context.begin_new_chain_with(marks).await;
+                return Ok(UNSETTLED_INTERVAL);
             }
             let (status, reason) = (ConditionStatus::False, condition::KEYS_COLLAPSED);
             report(context, status, reason, &loss.to_string()).await;

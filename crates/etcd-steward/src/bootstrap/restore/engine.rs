@@ -7,7 +7,7 @@ use std::{
 };
 
 use etcd_backup::restore::{
-    MIN_REVISION_BUMP, NewDataDir, Plan, Refusal, RemoteChain, RunError as _, unique_cluster_token,
+    NewDataDir, Plan, Refusal, RemoteChain, RunError as _, revision_bump, unique_cluster_token,
     unreached_raft_index,
 };
 use etcd_storage::{
@@ -18,7 +18,7 @@ use etcd_storage::{
     restore::{Options, Restored},
     validate::StoredDatabase,
 };
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use service::error_chain;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
@@ -29,9 +29,6 @@ use crate::{
     member::MemberContext,
     volume::{self, is_full},
 };
-
-/// An upper bound for etcd's write rate: each write is replicated and synced to disk.
-const MAX_WRITES_PER_SECOND: i64 = 100_000;
 
 /// Locked while the engine writes. A cancelled engine goes on for a moment, and would race with the next restore, which
 /// writes to the same folder.
@@ -183,19 +180,13 @@ fn options(
         newest: context.etcd.version().borrow().parse().ok(),
         bump_revision: match first_revision {
             FirstRevision::Kept => None,
-            FirstRevision::Raised(seen) => {
-                let uncovered = Timestamp::now().duration_since(source.covered_until);
-                let reached_at_least = match source.target {
-                    RestoreTarget::Latest => source.end,
-                    RestoreTarget::Revision(revision) => revision,
-                    RestoreTarget::Time(_) => source.chain.objects.base.last,
-                };
-                Some(revision_bump(
-                    reached_at_least,
-                    uncovered,
-                    last_bumped_revision(context).max(seen),
-                ))
-            }
+            FirstRevision::Raised(seen) => Some(revision_bump(
+                &source.chain.objects,
+                source.target,
+                source.end,
+                source.covered_until,
+                last_bumped_revision(context).max(seen),
+            )),
         },
         unknown_lease_ttl: None,
         auth: context.connector.user.wanted_auth()?,
@@ -243,20 +234,6 @@ fn last_bumped_revision(context: &MemberContext) -> Option<i64> {
     context
         .status
         .read(|status| status.last_restoration.as_ref()?.raised_to)
-}
-
-/// By how much to raise the revision, so that it exceeds every revision that a client can have seen.
-///
-/// The restored data ends at `end`, and was saved `uncovered` ago. The sum has a fixed minimum, the most that etcd can
-/// have written since, and the distance to `last_bumped`, which an earlier cluster is known to have reached.
-fn revision_bump(end: i64, uncovered: SignedDuration, last_bumped: Option<i64>) -> i64 {
-    // In milliseconds, because the same snapshots may be restored twice within a second.
-    let milliseconds = i64::try_from(uncovered.as_millis()).unwrap_or(i64::MAX).max(0);
-    let written = milliseconds.saturating_mul(MAX_WRITES_PER_SECOND / 1000);
-    let restored_before = last_bumped.map_or(0, |revision| revision.saturating_sub(end).max(0));
-    MIN_REVISION_BUMP
-        .saturating_add(written)
-        .saturating_add(restored_before)
 }
 
 #[cfg(test)]
@@ -350,27 +327,5 @@ mod tests {
         let new = second.await.unwrap().unwrap();
         assert!(new.path.join("member/snap/db").exists());
         assert_eq!(events.try_iter().next(), Some("first reads"));
-    }
-
-    #[test]
-    fn the_bumped_revision_is_above_all_that_clients_have_seen() {
-        let hours = SignedDuration::from_hours;
-        for (end, uncovered, last_bumped, expected) in [
-            (11, 0, None, 1_000_000_000),
-            // The clock of the backup owner was ahead.
-            (11, -1, None, 1_000_000_000),
-            (11, 1, None, 1_360_000_000),
-            // No snapshot was stored since the last restore.
-            (11, 1, Some(5_000_000_011), 6_360_000_000),
-            // A snapshot was stored since the last restore.
-            (6_000_000_000, 0, Some(5_000_000_011), 1_000_000_000),
-            (11, 1, Some(i64::MAX), i64::MAX),
-        ] {
-            assert_eq!(
-                revision_bump(end, hours(uncovered), last_bumped),
-                expected,
-                "{end}, {uncovered}, {last_bumped:?}"
-            );
-        }
     }
 }

@@ -1,0 +1,68 @@
+//! Decides by how much a restore raises the revision, so that it exceeds every revision that a client can have seen.
+
+use etcd_storage::object::{Chain, RestoreTarget};
+use jiff::{SignedDuration, Timestamp};
+use snapstore::MIN_REVISION_BUMP;
+
+/// An upper bound for etcd's write rate: each write is replicated and synced to disk.
+const MAX_WRITES_PER_SECOND: i64 = 100_000;
+
+/// The bump for restoring `chain` up to `target`. The chain ends at revision `end`, and has the writes up to `covered_until`.
+/// `seen` is a revision that an earlier cluster is known to have reached.
+pub fn revision_bump(
+    chain: &Chain,
+    target: RestoreTarget,
+    end: i64,
+    covered_until: Timestamp,
+    seen: Option<i64>,
+) -> i64 {
+    let reached_at_least = match target {
+        RestoreTarget::Latest => end,
+        RestoreTarget::Revision(revision) => revision,
+        RestoreTarget::Time(_) => chain.base.last,
+    };
+    bump(
+        reached_at_least,
+        Timestamp::now().duration_since(covered_until),
+        seen,
+    )
+}
+
+/// The restored data ends at `end`, and was saved `uncovered` ago. The sum has a fixed minimum, the most that etcd can
+/// have written since, and the distance to `last_bumped`, which an earlier cluster is known to have reached.
+fn bump(end: i64, uncovered: SignedDuration, last_bumped: Option<i64>) -> i64 {
+    // In milliseconds, because the same snapshots may be restored twice within a second.
+    let milliseconds = i64::try_from(uncovered.as_millis()).unwrap_or(i64::MAX).max(0);
+    let written = milliseconds.saturating_mul(MAX_WRITES_PER_SECOND / 1000);
+    let restored_before = last_bumped.map_or(0, |revision| revision.saturating_sub(end).max(0));
+    MIN_REVISION_BUMP
+        .saturating_add(written)
+        .saturating_add(restored_before)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bumped_revision_is_above_all_that_clients_have_seen() {
+        let hours = SignedDuration::from_hours;
+        for (end, uncovered, last_bumped, expected) in [
+            (11, 0, None, 1_000_000_000),
+            // The clock of the backup owner was ahead.
+            (11, -1, None, 1_000_000_000),
+            (11, 1, None, 1_360_000_000),
+            // No snapshot was stored since the last restore.
+            (11, 1, Some(5_000_000_011), 6_360_000_000),
+            // A snapshot was stored since the last restore.
+            (6_000_000_000, 0, Some(5_000_000_011), 1_000_000_000),
+            (11, 1, Some(i64::MAX), i64::MAX),
+        ] {
+            assert_eq!(
+                bump(end, hours(uncovered), last_bumped),
+                expected,
+                "{end}, {uncovered}, {last_bumped:?}"
+            );
+        }
+    }
+}

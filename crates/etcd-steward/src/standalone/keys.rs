@@ -1,0 +1,181 @@
+//! `keys`, with `keys restore`: shows what it would write into a running etcd, asks, and writes it.
+
+mod report;
+
+use std::{env, io, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
+
+use etcd_backup::{
+    cli::{self, CliError, CommonArgs, EtcdArgs, Exit, Interrupt, KeysVerb},
+    keys::parse_key,
+    restore::{Backups, Purpose, Rules},
+};
+use snapstore::SnapshotStore;
+use steward_proto::v1::RestoreKeysResult;
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+use user_input::time_flags::{self, Point};
+
+use self::report::{KeysReport, note};
+use super::{failed, reach};
+use crate::{
+    etcd::target::Target,
+    key_restore::{KeyRestore, KeyRestoreError, Limits, Site},
+    operations::ProgressReporter,
+};
+
+/// How long the command waits until the backups have the values that it would overwrite. That is a change of the backup owner.
+const UNDO_TIMEOUT: Duration = Duration::from_mins(2);
+const UNDO_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    #[command(flatten)]
+    Read(Box<KeysVerb>),
+    /// Write the keys that a prefix had at a point into a running etcd. Shows them first, and asks.
+    Restore(Box<Args>),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// What the keys begin with. Write any byte as \xNN.
+    #[arg(id = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    prefix: String,
+    /// The state to take the keys from: a time like "10m ago", a revision, or the name of a snapshot.
+    #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
+    at: Point,
+    /// Also write keys that exist with another value.
+    #[arg(long)]
+    overwrite: bool,
+    /// Only show what would be written.
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    /// Don't ask.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    etcd: EtcdArgs,
+    #[command(flatten)]
+    common: CommonArgs,
+    /// Folder for the uncompressed full snapshot and the selected keys.
+    #[arg(long, value_name = "FOLDER", default_value_os_t = env::temp_dir())]
+    temp_dir: PathBuf,
+    /// etcd's quota. By default the one that etcd tells, or 2 GiB for etcd 3.5, which doesn't.
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1..))]
+    quota: Option<u64>,
+    /// etcd's flag of this name, if it has one.
+    #[arg(long, value_name = "N")]
+    max_txn_ops: Option<usize>,
+    /// etcd's flag of this name, if it has one.
+    #[arg(long, value_name = "BYTES")]
+    max_request_bytes: Option<usize>,
+}
+
+pub async fn run(verb: Verb) -> ExitCode {
+    match verb {
+        Verb::Read(verb) => cli::run(cli::Command::Keys(verb)).await,
+        Verb::Restore(args) => {
+            cli::log_to_stderr();
+            cli::exit_code(
+                Interrupt::or(Box::pin(restore(&args))).await,
+                args.common.output.format,
+            )
+        }
+    }
+}
+
+async fn restore(args: &Args) -> Result<Exit, CliError> {
+    let store = args.common.store.open()?;
+    let (endpoints, answer) = reach(&args.etcd).await?;
+    let url = endpoints.chosen().url.clone();
+    let limits = Limits::new(
+        args.quota.or(answer.quota),
+        args.max_txn_ops,
+        args.max_request_bytes,
+    );
+    let mut restore = KeyRestore {
+        site: Site::of_command(
+            Target::Endpoints(endpoints),
+            Arc::clone(&store),
+            limits,
+            &args.temp_dir,
+        ),
+        prefix: parse_key(&args.prefix),
+        point: args.at.clone().into(),
+        overwrite: args.overwrite,
+        consent: None,
+        start_revision: 0,
+    };
+    let looked = attempt(&restore).await?;
+    let preview = KeysReport::new(&looked, false);
+    if args.dry_run || preview.writes() == 0 {
+        args.common.output.print(&preview)?;
+        return Ok(Exit::Done);
+    }
+    preview.show_for_consent(&url);
+    if !args.yes {
+        confirm(if preview.overwrites() { "overwrite" } else { "y" }).await?;
+    }
+    if preview.overwrites() {
+        wait_until_stored(&store, preview.cluster_revision).await?;
+    }
+    restore.consent = looked.preview;
+    args.common
+        .output
+        .print(&KeysReport::new(&attempt(&restore).await?, true))?;
+    Ok(Exit::Done)
+}
+
+async fn attempt(restore: &KeyRestore) -> Result<RestoreKeysResult, CliError> {
+    let result = Box::pin(restore.run(&ProgressReporter::default())).await;
+    result.map_err(|error| match error {
+        KeyRestoreError::Backups(refusal) => (*refusal).into(),
+        KeyRestoreError::QuotaTooSmall { size, quota } => failed(format!(
+            "with the keys, the database would have {} MiB, which leaves other clients too little of the quota of {} MiB: name \
+             etcd's real quota with --quota, compact and defragment, or choose a longer prefix",
+            size.div_ceil(1 << 20),
+            quota >> 20
+        )),
+        KeyRestoreError::RequestTooLarge(key) => failed(format!(
+            "key {key} needs a larger request than etcd accepts: name etcd's real --max-request-bytes, or choose a prefix without it"
+        )),
+        error => failed(error),
+    })
+}
+
+/// Fails unless the user types `word`. A loss of values takes more thought than `y`.
+async fn confirm(word: &str) -> Result<(), CliError> {
+    note(&format!("Type {word} to go on:"));
+    let answer = spawn_blocking(|| io::stdin().lines().next()).await?;
+    let answer = answer.transpose().map_err(CliError::io("read the answer"))?;
+    match answer.map(|answer| answer.trim().to_lowercase()) {
+        Some(answer) if answer == word || (word == "y" && answer == "yes") => Ok(()),
+        Some(_) => Err(failed("not confirmed, so nothing was changed")),
+        None => Err(failed(
+            "no answer, so nothing was changed: in a script, pass --yes",
+        )),
+    }
+}
+
+/// Waits until the backups have the state at `revision`, so that overwritten values can be put back.
+async fn wait_until_stored(store: &Arc<SnapshotStore>, revision: i64) -> Result<(), CliError> {
+    let (deadline, mut is_announced) = (Instant::now() + UNDO_TIMEOUT, false);
+    while Backups::open(store, Rules::newest(Purpose::Survey, None))
+        .await?
+        .last_revision()
+        < revision
+    {
+        if Instant::now() > deadline {
+            return Err(failed(format!(
+                "the backups don't reach revision {revision}, so the present values would be lost, and nothing was changed: start \
+                 `etcd-steward snapshot` with this store"
+            )));
+        }
+        if !std::mem::replace(&mut is_announced, true) {
+            note("waiting until the backups have the values that will be overwritten");
+        }
+        sleep(UNDO_POLL_INTERVAL).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,136 @@
+//! What `keys restore` prints, before and after it writes.
+
+use std::io::{self, Write};
+
+use etcd_backup::cli::{Report, escape_control};
+use serde::Serialize;
+use steward_proto::v1::{KeyGroup, RestoreKeysResult};
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct KeysReport {
+    /// False for a preview.
+    written: bool,
+    /// The revision that the keys are taken from.
+    source_revision: i64,
+    /// The cluster's revision at the preview, which has the values that are overwritten.
+    pub(super) cluster_revision: i64,
+    created: Group,
+    overwritten: Group,
+    different: Group,
+    leased: Group,
+    changed: Group,
+    identical: Group,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Group {
+    count: i64,
+    /// The first keys, escaped.
+    names: Vec<String>,
+}
+
+impl KeysReport {
+    pub(super) fn new(result: &RestoreKeysResult, written: bool) -> Self {
+        let group = |group: &Option<KeyGroup>| {
+            let KeyGroup { count, names } = group.clone().unwrap_or_default();
+            Group { count, names }
+        };
+        let preview = result.preview.clone().unwrap_or_default();
+        Self {
+            written,
+            source_revision: preview.source_revision,
+            cluster_revision: preview.revision,
+            created: group(&result.created),
+            overwritten: group(&result.overwritten),
+            different: group(&result.different),
+            leased: group(&result.leased),
+            changed: group(&result.changed),
+            identical: group(&result.identical),
+            warnings: result.warnings.clone(),
+        }
+    }
+
+    pub(super) fn writes(&self) -> i64 {
+        self.created.count + self.overwritten.count
+    }
+
+    pub(super) fn overwrites(&self) -> bool {
+        self.overwritten.count > 0
+    }
+
+    /// Prints the preview and its consequence to standard error.
+    pub(super) fn show_for_consent(&self, url: &str) {
+        let mut lines = self.preview();
+        lines.push(format!(
+            "The running etcd at {url} gets {} of these keys as they were at revision {}. That isn't atomic: clients see them \
+             arrive one after another. Keys that change from now on are left alone.",
+            self.writes(),
+            self.source_revision
+        ));
+        note(&lines.join("\n"));
+    }
+
+    fn preview(&self) -> Vec<String> {
+        let mut lines = [
+            self.created.lines("Missing, to be created"),
+            self.overwritten.lines("With another value, to be overwritten"),
+            self.different
+                .lines("With another value, left alone without --overwrite"),
+            self.left_alone(),
+        ]
+        .concat();
+        if self.identical.count > 0 {
+            lines.push(format!("With that value already: {}", self.identical.count));
+        }
+        lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
+        lines
+    }
+
+    fn left_alone(&self) -> Vec<String> {
+        let leased = self.leased.lines("With a lease, left alone");
+        [leased, self.changed.lines("Changed meanwhile, left alone")].concat()
+    }
+}
+
+impl Group {
+    fn lines(&self, title: &str) -> Vec<String> {
+        let more = self.count.unsigned_abs().saturating_sub(self.names.len() as u64);
+        let title = (self.count > 0).then(|| format!("{title}: {}", self.count));
+        let names = self.names.iter().map(|name| format!("  {name}"));
+        let more = (more > 0).then(|| format!("  and {more} more"));
+        title.into_iter().chain(names).chain(more).collect()
+    }
+}
+
+impl Report for KeysReport {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut lines = if self.written {
+            self.left_alone()
+        } else {
+            self.preview()
+        };
+        if self.written {
+            lines.push(format!(
+                "wrote {} keys of revision {}",
+                self.writes(),
+                self.source_revision
+            ));
+        } else if self.writes() == 0 {
+            lines.push("There is nothing to write.".to_owned());
+        }
+        if self.written && self.overwrites() {
+            lines.push(format!(
+                "--overwrite --at rev:{} puts the overwritten values back",
+                self.cluster_revision
+            ));
+        }
+        writeln!(out, "{}", lines.join("\n"))
+    }
+}
+
+#[expect(clippy::print_stderr, reason = "standard output has only the result")]
+pub(super) fn note(text: &str) {
+    eprintln!("{}", escape_control(text));
+}

@@ -1,0 +1,190 @@
+//! `snapshot` without `--once`: backs a running etcd up until it is stopped.
+
+use std::{net::SocketAddr, process::ExitCode, sync::Arc, time::Duration};
+
+use api::{
+    port,
+    schedule::{CronSchedule, Schedule},
+    v1alpha1::{BackupSpec, EtcdMemberStatus},
+};
+use etcd_backup::cli::{self, CliError, Exit, RetentionArgs, SnapshotArgs};
+use service::{
+    error_chain,
+    health::{self, Readiness, ServerConfig},
+    metrics::Registry,
+    signal,
+    telemetry::{self, LogFormat, TelemetryConfig},
+};
+use snapstore::{SnapshotKind, SnapshotName, SnapshotStore, retention::KeepFulls};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+use user_input::time_flags;
+
+use super::{failed, reach, scratch::Scratch};
+use crate::{
+    backup::{BackupDependencies, BackupOwner, BackupSettings},
+    backup_handle::{BackupHandle, SnapshotMarks},
+    etcd::{
+        CALL_TIMEOUT, call,
+        endpoints::{Endpoints, NoMember},
+        session::Session,
+        target::Target,
+    },
+    member::Status,
+    metrics::Metrics,
+};
+
+/// How long a steward that is told to stop tries to store the last writes. The kubelet waits 30 s by default.
+const LAST_DELTA_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+#[command(mut_arg("once", |once| once.conflicts_with_all(["Continuous", "RetentionArgs"])))]
+pub struct Args {
+    #[command(flatten)]
+    snapshot: SnapshotArgs,
+    #[command(flatten, next_help_heading = "Without --once")]
+    continuous: Continuous,
+    #[command(flatten)]
+    retention: RetentionArgs,
+    /// `text` or `json`.
+    #[arg(long, value_name = "FORMAT", env = "DRUID_LOG_FORMAT", default_value = "text")]
+    log_format: String,
+    /// Filter directives for logs.
+    #[arg(long, value_name = "FILTER", env = "DRUID_LOG_FILTER", default_value = "info")]
+    log_filter: String,
+}
+
+#[derive(Debug, clap::Args)]
+struct Continuous {
+    /// When full snapshots are taken, as for cron. Default: each hour.
+    #[arg(long, value_name = "SCHEDULE", value_parser = |text: &str| CronSchedule::new(text).parse())]
+    full_snapshot_schedule: Option<Schedule>,
+    /// How often new writes are stored. Default: 20s.
+    #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<u64, 1>)]
+    delta_snapshot_period: Option<u64>,
+    /// The time that etcd has to send a full snapshot. Default: 15m.
+    #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<u64, 1>)]
+    snapshot_timeout: Option<u64>,
+    /// Let retention go on, although this full snapshot has lost most keys. The log names it.
+    #[arg(long, value_name = "SNAPSHOT")]
+    accept_fewer_keys: Option<SnapshotName>,
+    /// Address of health and metrics, plain HTTP.
+    #[arg(long, value_name = "ADDRESS", default_value_t = SocketAddr::from(([127, 0, 0, 1], port::STEWARD_HEALTH)))]
+    listen_health: SocketAddr,
+}
+
+pub async fn run(args: Args) -> ExitCode {
+    if args.snapshot.once {
+        return cli::run(cli::Command::Snapshot(Box::new(args.snapshot))).await;
+    }
+    let format = args.snapshot.common.output.format;
+    cli::exit_code(Box::pin(back_up(args)).await, format)
+}
+
+async fn back_up(args: Args) -> Result<Exit, CliError> {
+    let logs = TelemetryConfig {
+        log_format: LogFormat::try_from(args.log_format.clone())
+            .map_err(|error| CliError::Usage(format!("--log-format: {error}")))?,
+        log_filter: args.log_filter.clone(),
+        otlp_endpoint: None,
+    };
+    let _telemetry = telemetry::init("etcd-steward", &logs).map_err(failed)?;
+    let stop = signal::shutdown().map_err(CliError::io("listen for signals"))?;
+    let temp = &args.snapshot.temp_dir;
+    let scratch = Scratch::new(temp).map_err(CliError::io(format!("make a folder in {}", temp.display())))?;
+    let Some(checked) = stop.run_until_cancelled(Box::pin(check(&args))).await else {
+        return Ok(Exit::Done);
+    };
+    let (endpoints, store) = checked?;
+
+    let (registry, shutdown) = (Registry::default(), CancellationToken::new());
+    let (owner, backups) = BackupOwner::new(BackupDependencies {
+        store,
+        secondary: None,
+        settings: settings(&args, &scratch)?,
+        etcd: Target::Endpoints(endpoints),
+        status: Status::new(EtcdMemberStatus::default()),
+        kubernetes: None,
+        metrics: Metrics::new(&registry),
+    });
+    let address = ServerConfig {
+        bind_address: args.continuous.listen_health.ip().to_string(),
+        port: args.continuous.listen_health.port(),
+    };
+    let served = health::serve(&address, Readiness::default(), registry, shutdown.clone()).await;
+    served.map_err(|error| failed(format!("{}: choose another --listen-health", error_chain(&error))))?;
+    let stopping = async {
+        stop.cancelled().await;
+        store_last_writes(&backups).await;
+        shutdown.cancel();
+    };
+    tokio::join!(owner.run(shutdown.clone()), stopping);
+    Ok(Exit::Done)
+}
+
+/// Tries all that backups need, so that a mistake ends the command while somebody looks at it. Later faults are retried.
+async fn check(args: &Args) -> Result<(Arc<Endpoints>, Arc<SnapshotStore>), CliError> {
+    let store = args.snapshot.common.store.open()?;
+    let (endpoints, answer) = reach(&args.snapshot.etcd).await?;
+    let url = endpoints.chosen().url.clone();
+    // Like a snapshot, the list of users needs the role root.
+    let list_users = |mut client: etcd_client::Client| async move {
+        call("list the users", CALL_TIMEOUT, client.user_list()).await
+    };
+    let listed = Session::new(Target::Endpoints(Arc::clone(&endpoints)))
+        .request(list_users)
+        .await;
+    listed.map_err(|error| failed(NoMember::Silent(vec![(url.clone(), error)])))?;
+    store.check_secrets()?;
+    store.list_newest().await?;
+    store.probe(&format!("{:016x}", rand::random::<u64>())).await?;
+    info!(
+        url,
+        version = answer.version,
+        revision = answer.revision,
+        store = store.location(),
+        "etcd and the store work"
+    );
+    Ok((endpoints, store))
+}
+
+/// The settings of an Etcd that names only a store, changed by the flags.
+fn settings(args: &Args, scratch: &Scratch) -> Result<BackupSettings, CliError> {
+    let defaults = BackupSettings::new(&BackupSpec::default(), scratch.path().to_owned()).map_err(failed)?;
+    let (flags, retention) = (&args.continuous, args.retention.policy());
+    Ok(BackupSettings {
+        schedule: flags.full_snapshot_schedule.clone().unwrap_or(defaults.schedule),
+        delta_period: flags
+            .delta_snapshot_period
+            .map(Duration::from_secs)
+            .or(defaults.delta_period),
+        timeout: flags
+            .snapshot_timeout
+            .map_or(defaults.timeout, Duration::from_secs),
+        compression: args.snapshot.compression,
+        retention,
+        retention_period: defaults
+            .retention_period
+            .filter(|_| retention.fulls != KeepFulls::All),
+        accepted_loss: flags.accept_fewer_keys.clone(),
+        ..defaults
+    })
+}
+
+async fn store_last_writes(backups: &BackupHandle) {
+    if !backups.accepts_requests() {
+        return;
+    }
+    match timeout(
+        LAST_DELTA_TIMEOUT,
+        backups.take(SnapshotKind::Delta, SnapshotMarks::default()),
+    )
+    .await
+    {
+        Ok(Ok(_)) => {}
+        Ok(Err(error)) => warn!(error = error_chain(&error), "the last writes aren't stored"),
+        Err(_) => warn!("the last writes aren't stored within {LAST_DELTA_TIMEOUT:?}"),
+    }
+}

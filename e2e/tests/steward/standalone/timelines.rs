@@ -1,0 +1,186 @@
+//! Somebody restores or replaces the etcd, which keeps its cluster ID.
+
+use std::{fs, os::unix::fs::symlink, process::Command, thread::sleep, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use etcd_storage::schema::MinorVersion;
+use testkit::{
+    etcd_server::binaries,
+    standalone::{StockCluster, wait_for},
+};
+
+use super::{VERIFIED, moment, restored_keys};
+
+const COLLAPSED: &str = "etcdbr_snapshot_keys_collapsed";
+
+/// Restores `old.db` as an administrator does, with the member's URL and token.
+fn restore_with_etcdutl(cluster: &mut StockCluster, aside: &str) -> Result<()> {
+    cluster.lose_data(aside)?;
+    let mut etcdutl = Command::new(binaries(cluster.minor).join("etcdutl"));
+    etcdutl.current_dir(&cluster.folder).args([
+        "snapshot",
+        "restore",
+        "old.db",
+        "--data-dir=data/m0",
+        "--name=m0",
+    ]);
+    etcdutl.args([
+        "--initial-cluster-token=test-token",
+        "--initial-cluster",
+        &cluster.initial_cluster(),
+    ]);
+    let output = etcdutl
+        .args(["--initial-advertise-peer-urls", &cluster.addresses[0].peer_url()])
+        .output()?;
+    ensure!(output.status.success(), "{output:?}");
+    cluster.start_members();
+    Ok(())
+}
+
+fn wait_for_newest(cluster: &StockCluster, keys: &[&str]) -> Result<()> {
+    wait_for(|| {
+        let restored = restored_keys(cluster, &[])?;
+        ensure!(restored == keys, "{restored:?}");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_restore_by_etcdutl_begins_a_timeline_and_the_old_ones_stay_readable() -> Result<()> {
+    let mut cluster = StockCluster::start(MinorVersion::V3_6, 1)?;
+    let steward = cluster.start_steward(&[])?;
+    cluster.wait_until_stored(1)?;
+    cluster.etcd().put("/base", b"", 0);
+    let file = cluster.path("old.db");
+    cluster.etcd().snapshot(&file);
+    for _ in 0..5 {
+        cluster.etcd().put("/first", b"", 0);
+    }
+    let in_first = moment();
+    wait_for_newest(&cluster, &["/base", "/first"])?;
+
+    // A snapshot by hand names no cluster, and must not become the base of a later timeline.
+    cluster.run(&["snapshot", "--once"])?;
+    sleep(Duration::from_secs(1));
+
+    // The steward sees this restore happen, and etcd is behind the store.
+    restore_with_etcdutl(&mut cluster, "first")?;
+    cluster.etcd().put("/second", b"", 0);
+    wait_for_newest(&cluster, &["/base", "/second"]).with_context(|| steward.log())?;
+    let in_second = moment();
+    cluster.etcd().put("/second-again", b"", 0);
+    wait_for_newest(&cluster, &["/base", "/second", "/second-again"])?;
+
+    // The steward misses this one, and etcd has passed the store.
+    drop(steward);
+    restore_with_etcdutl(&mut cluster, "second")?;
+    for _ in 0..3 {
+        cluster.etcd().put("/third", b"", 0);
+    }
+    let steward = cluster.start_steward(&[])?;
+    wait_for_newest(&cluster, &["/base", "/third"]).with_context(|| steward.log())?;
+    // The new timeline passes through the revisions of the first.
+    for _ in 0..5 {
+        cluster.etcd().put("/third-again", b"", 0);
+    }
+    wait_for_newest(&cluster, &["/base", "/third", "/third-again"])?;
+    steward.wait_until(VERIFIED)?;
+    assert_eq!(
+        restored_keys(&cluster, &["--at", &in_first])?,
+        ["/base", "/first"]
+    );
+    assert_eq!(
+        restored_keys(&cluster, &["--at", &in_second])?,
+        ["/base", "/second"]
+    );
+    Ok(())
+}
+
+#[test]
+fn a_restore_that_is_taken_back_is_not_the_newest_state() -> Result<()> {
+    let mut cluster = StockCluster::start(MinorVersion::V3_6, 1)?;
+    let steward = cluster.start_steward(&[])?;
+    cluster.etcd().put("/first", b"", 0);
+    wait_for_newest(&cluster, &["/first"])?;
+    cluster.lose_data("first")?;
+    cluster.run(&[
+        "restore",
+        "--all-members",
+        "-d",
+        "data",
+        "--initial-cluster",
+        &cluster.initial_cluster(),
+    ])?;
+    cluster.start_members();
+    cluster.etcd().put("/second", b"", 0);
+    wait_for_newest(&cluster, &["/first", "/second"]).with_context(|| steward.log())?;
+
+    cluster.lose_data("second")?;
+    fs::rename(cluster.path("first"), cluster.path("data"))?;
+    cluster.start_members();
+    cluster.etcd().put("/third", b"", 0);
+    wait_for_newest(&cluster, &["/first", "/third"]).with_context(|| steward.log())
+}
+
+#[test]
+fn an_empty_etcd_in_place_of_a_lost_one_holds_retention_until_that_is_accepted() -> Result<()> {
+    let mut cluster = StockCluster::start(MinorVersion::V3_6, 1)?;
+    for key in 0..200 {
+        cluster.etcd().put(&format!("/{key}"), b"", 0);
+    }
+    let steward = cluster.start_steward(&[])?;
+    cluster.wait_until_stored(201)?;
+    let before = moment();
+    cluster.lose_data("lost")?;
+    cluster.start_members();
+    steward.wait_until(COLLAPSED)?;
+    for point in [&before, "201"] {
+        assert_eq!(restored_keys(&cluster, &["--at", point])?.len(), 200);
+    }
+
+    drop(steward);
+    let snapshots = cluster.snapshots()?;
+    let empty = snapshots.iter().find(|snapshot| snapshot["lastRevision"] == 1);
+    let empty = empty
+        .and_then(|snapshot| snapshot["name"].as_str())
+        .context("no empty snapshot")?;
+    let steward = cluster.start_steward(&["--accept-fewer-keys", empty])?;
+    wait_for(|| {
+        ensure!(
+            cluster.snapshots()?.len() > snapshots.len(),
+            "no snapshot: {}",
+            steward.log()
+        );
+        ensure!(
+            steward.metric(COLLAPSED)? < 1.0,
+            "not accepted: {}",
+            steward.log()
+        );
+        Ok(())
+    })
+}
+
+#[test]
+fn a_cluster_that_had_to_wait_for_the_prefix_replaces_the_earlier_one() -> Result<()> {
+    let (mut old, mut new) = (
+        StockCluster::start(MinorVersion::V3_6, 1)?,
+        StockCluster::start(MinorVersion::V3_6, 1)?,
+    );
+    fs::remove_dir(new.path("store"))?;
+    symlink(old.path("store"), new.path("store"))?;
+    let first = old.start_steward(&[])?;
+    old.wait_until_stored(1)?;
+    new.etcd().put("/new", b"", 0);
+    let revision = old.etcd().put("/old", b"", 0);
+    old.wait_until_stored(revision)?;
+    let second = new.start_steward(&[])?;
+    wait_for(|| {
+        old.etcd().put("/old", b"", 0);
+        ensure!(second.log().contains("PrefixInUse"), "{}", second.log());
+        Ok(())
+    })?;
+    sleep(Duration::from_secs(2));
+    old.etcd().put("/old", b"", 0);
+    first.stop()?;
+    wait_for_newest(&new, &["/new"]).with_context(|| second.log())
+}
