@@ -120,6 +120,7 @@ for image in "${IMAGES[@]}"; do publish_image "$image"; done
 pin_chart
 install_yaml >"$DIST/install.yaml"
 krew_manifest >"$DIST/krew.yaml"
+sed -i "s|image: druid/.*|image: $registry/etcd-steward:$VERSION@${digests[etcd-steward]}|; /imagePullPolicy: Never/d" "$DIST/etcd-steward-kubeadm.yaml"
 [[ ! ${COSIGN_KEY:-} ]] || cp "$work/cosign.pub" "$DIST"
 write_checksums
 push_files

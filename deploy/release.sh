@@ -1,6 +1,7 @@
 #!/bin/bash
-# Make the files of a release in target/dist: the charts' packages, and for each architecture an OCI archive of each image, a
-# values file with their digests, the static command lines, an SBOM of each program, and the licence notices.
+# Make the files of a release in target/dist: the charts' packages, the files for the steward alone, and for each architecture an OCI
+# archive of each image, a values file with their digests, the static command lines, an SBOM of each program, and the licence
+# notices.
 #
 #   release.sh [PROFILE]    a profile of cargo for all programs. Default: `controllers` for those, `release` for the rest
 #
@@ -70,5 +71,8 @@ if [[ ${DRUID_COMMAND_LINES:-} ]]; then
 fi
 for wanted in "${architectures[@]}"; do for_linux "$wanted" "${1:-}"; done
 for chart in "${CHARTS[@]}"; do helm package "deploy/helm/$chart" --destination "$DIST" >/dev/null; done
+sed "s|:VERSION$|:$VERSION|" deploy/standalone/kubeadm.yaml >"$DIST/etcd-steward-kubeadm.yaml"
+cp deploy/standalone/alerts.yaml "$DIST/etcd-steward-alerts.yaml"
+cp deploy/standalone/etcd-steward.service "$DIST"
 write_checksums
 cat "$DIST/SHA256SUMS"

@@ -35,4 +35,6 @@ jq -s '{groups: [{name: "dashboards", rules: [.[] | .uid as $dashboard | .panels
 cp e2e/monitoring/dashboards.yaml "$folder"
 promtool test rules "$folder/dashboards.yaml"
 
+promtool test rules e2e/monitoring/standalone.yaml
+
 health-checks deploy/gitops e2e/monitoring/health.yaml

@@ -1,0 +1,144 @@
+#!/bin/bash
+# Follow docs/usage/standalone.md: on a laptop, with a control plane as kubeadm lays it out, and with the manifest in the dev cluster.
+#
+#   standalone.sh [laptop|kubeadm|manifest]...    default: all. `manifest` needs `just install`
+#
+# The first two run the guide's own code blocks, with its ports and paths, in namespaces of their own.
+# shellcheck source=cluster/lib.sh
+. "$(dirname "$0")/cluster/lib.sh"
+need_root
+cd "$HERE/../.."
+GUIDE=$PWD/docs/usage/standalone.md
+PATH=$(program_folder):$PATH
+
+block() { # block TEXT: the guide's code block that has this text
+  awk -v text="$1" '/^ *```/ { if (inside && index(code, text)) { printf "%s", code; found = 1; exit } inside = !inside; code = ""; next }
+    inside { code = code $0 "\n" } END { exit !found }' "$GUIDE"
+}
+
+laptop() {
+  chmod 777 . && cp "$(command -v etcd-steward)" "$(command -v etcd)" "$(command -v etcdctl)" .
+  PATH=$PWD:/usr/bin:/bin setpriv --reuid=65534 --regid=65534 --clear-groups bash -ec "$(block 'etcd --log-level')
+    [[ \$(etcdctl get /shop/price --print-value-only) == 42 ]]" <<<y
+}
+
+certificate() { # certificate FOLDER NAME SUBJECT [EXTENSION]: like kubeadm's, signed by the folder's CA
+  openssl req -x509 -newkey rsa:2048 -nodes -keyout "$1/$2.key" -out "$1/$2.crt" -subj "$3" -CA "$1/ca.crt" -CAkey "$1/ca.key" \
+    -addext basicConstraints=CA:false -addext "${4:-extendedKeyUsage=clientAuth}" 2>/dev/null
+}
+
+etcd_certificates() { # etcd_certificates FOLDER
+  local name
+  mkdir -p "$1"
+  openssl req -x509 -newkey rsa:2048 -nodes -keyout "$1/ca.key" -out "$1/ca.crt" -subj /CN=etcd-ca 2>/dev/null
+  for name in server peer; do certificate "$1" $name /CN=cp subjectAltName=IP:127.0.0.1,IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3; done
+  certificate "$1" healthcheck-client /CN=kube-etcd-healthcheck-client
+  certificate "$1" apiserver-client /CN=kube-apiserver-etcd-client
+}
+
+PKI=/etc/kubernetes/pki/etcd
+MEMBERS=cp1=https://10.0.0.1:2380,cp2=https://10.0.0.2:2380,cp3=https://10.0.0.3:2380
+
+on_node() { # on_node N COMMANDS: with that node's /var and /etc/kubernetes
+  unshare --mount bash -ec "mount --bind $PWD/cp$1/var /var; mount --bind $PWD/cp$1/kubernetes /etc/kubernetes; $2"
+}
+
+start_control_plane() { # as the kubelets would, from the manifests
+  local n
+  for n in 1 2 3; do
+    on_node $n "test -f /etc/kubernetes/manifests/etcd.yaml
+      exec etcd --name cp$n --data-dir /var/lib/etcd --initial-cluster $MEMBERS --client-cert-auth --peer-client-cert-auth \
+        --listen-client-urls https://10.0.0.$n:2379 --advertise-client-urls https://10.0.0.$n:2379 \
+        --listen-peer-urls https://10.0.0.$n:2380 --initial-advertise-peer-urls https://10.0.0.$n:2380 \
+        --cert-file $PKI/server.crt --key-file $PKI/server.key --trusted-ca-file $PKI/ca.crt \
+        --peer-cert-file $PKI/peer.crt --peer-key-file $PKI/peer.key --peer-trusted-ca-file $PKI/ca.crt" &>>"etcd-$n.log" &
+  done
+  kube-apiserver --etcd-servers https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 --etcd-cafile pki/ca.crt \
+    --etcd-certfile pki/apiserver-client.crt --etcd-keyfile pki/apiserver-client.key --advertise-address 10.0.0.1 \
+    --client-ca-file pki/ca.crt --tls-cert-file pki/server.crt --tls-private-key-file pki/server.key \
+    --service-account-issuer https://kubernetes.default.svc --service-cluster-ip-range 10.96.0.0/16 \
+    --service-account-key-file pki/server.key --service-account-signing-key-file pki/server.key &>>apiserver.log &
+  retry 120 kubectl get --raw /readyz
+  kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 \
+    --service-account-private-key-file pki/server.key --root-ca-file pki/ca.crt &>>controller-manager.log &
+}
+
+objects() { kubectl get -n shop namespace/shop -o json | jq -r .metadata.uid && kubectl get -n shop all,cm,secret,sa -o json | jq -r '.items[].metadata.uid' | sort; }
+latest_version() { kubectl get --raw /api/v1/configmaps | jq -r .metadata.resourceVersion; }
+has_pods() { [[ $(kubectl get pods -n shop -o name | wc -l) == 3 ]]; }
+stop_processes() { pkill -KILL -x "$1"; while pgrep -x "$1" >/dev/null; do sleep 0.1; done; } # only those of this PID namespace
+
+kubeadm() {
+  local n before log version store time
+  for n in 1 2 3; do ip address add 10.0.0.$n/32 dev lo; done
+  etcd_certificates pki && certificate pki admin /O=system:masters/CN=admin
+  mkdir etc && mount -t overlay overlay -o "lowerdir=/etc,upperdir=$PWD/etc,workdir=$(mktemp -d -p "$PWD")" /etc && mkdir -p /etc/kubernetes
+  for n in 1 2 3; do
+    mkdir -p cp$n/{var/{lib,backups/etcd},kubernetes/{manifests,pki}} && cp -r pki cp$n/kubernetes/pki/etcd && touch cp$n/kubernetes/manifests/etcd.yaml
+  done
+  export KUBECONFIG=$PWD/kubeconfig
+  kubectl config set-cluster c --server https://127.0.0.1:6443 --certificate-authority pki/ca.crt >/dev/null
+  kubectl config set-credentials u --client-certificate pki/admin.crt --client-key pki/admin.key >/dev/null
+  kubectl config set-context c --cluster c --user u >/dev/null && kubectl config use-context c >/dev/null
+  start_control_plane
+  for n in 1 2 3; do
+    on_node $n "exec etcd-steward snapshot --endpoints https://10.0.0.$n:2379 --listen-health 10.0.0.$n:2382 --cacert $PKI/ca.crt \
+      --cert $PKI/healthcheck-client.crt --key $PKI/healthcheck-client.key --store-provider Local --store-container /var/backups/etcd" &>"steward-$n.log" &
+  done
+  kubectl create namespace shop && kubectl -n shop create deployment web --image web --replicas 3
+  kubectl -n shop create secret generic token --from-literal a=b && kubectl -n shop expose deployment web --port 80
+  retry 90 has_pods
+  for n in 1 2 3; do retry 120 grep -q 'stored a snapshot' "steward-$n.log"; done
+  before=$(objects) version=$(latest_version) && sleep 3
+  kubectl delete namespace shop
+
+  deletion_is_stored() { log=$(on_node 1 "$(block 'keys log /registry')") && [[ $log == *delete* ]]; }
+  retry 60 deletion_is_stored
+  echo "$log"
+  # The log is sorted newest first, and may reach back to the creation of the namespace.
+  time=$(awk -v after="$version" '$2 + 0 > after + 0 { time = $1 } END { print time }' <<<"$log")
+  time=$(date -u -d "@$(($(date -d "$time" +%s) - 1))" +%FT%TZ) store=$(block 'keys log /registry' | head -1)
+  version=$(latest_version)
+  on_node 1 "$store; time=$time members=$MEMBERS; $(block --all-members)"
+  for n in 1 2 3; do cp -a restored/cp$n cp$n/var/lib/etcd/new && on_node $n "$(block 'mkdir /etc/kubernetes/stopped')"; done
+  for n in kube-controller kube-apiserver etcd; do stop_processes $n; done
+  for n in 1 2 3; do on_node $n "$(block 'mv -T')"; done
+  start_control_plane
+
+  [[ $(objects) == "$before" ]] || die "the objects differ from those before the deletion"
+  # This answer makes a client list again. With a lower revision, its watch would hang, or miss the objects that are back.
+  kubectl get --raw "/api/v1/configmaps?watch=1&timeoutSeconds=5&resourceVersion=$version" | grep -q '"code":410' || die "an old watch goes on"
+  for n in 1 2 3; do retry 180 grep -q 'stored a snapshot.*Full-00000000-1' "steward-$n.log"; done
+  say "all $(wc -l <<<"$before") objects are back with their UIDs, and the stewards have begun a new timeline"
+}
+
+manifest() {
+  local port=23790 node=node1 etcd
+  etcd_certificates pki
+  etcd --data-dir data --listen-client-urls https://127.0.0.1:$port --advertise-client-urls https://127.0.0.1:$port --listen-peer-urls http://127.0.0.1:0 \
+    --client-cert-auth --cert-file pki/server.crt --key-file pki/server.key --trusted-ca-file pki/ca.crt &>etcd.log &
+  etcd=$!
+  # shellcheck disable=SC2064
+  trap "kubectl -n kube-system delete daemonset etcd-steward --cascade=foreground; kubectl label node $node node-role.kubernetes.io/control-plane-; kill $etcd" EXIT
+  kubectl label node $node --overwrite node-role.kubernetes.io/control-plane=
+  sed "s|$PKI|$PWD/pki|; s|/var/backups/etcd|$PWD/backups|; s|:2379|:$port|; s|druid/etcd-steward:VERSION|$REGISTRY/druid/etcd-steward:dev|" \
+    "$OLDPWD/deploy/standalone/kubeadm.yaml" | kubectl apply -f -
+  kubectl -n kube-system rollout status daemonset/etcd-steward --timeout 2m
+  etcdctl --endpoints https://127.0.0.1:$port --cacert pki/ca.crt --cert pki/healthcheck-client.crt --key pki/healthcheck-client.key put /a b
+  retry 90 etcd-steward keys get /a --store-provider Local --store-container "$PWD/backups"
+  kubectl -n kube-system logs -l app.kubernetes.io/name=etcd-steward
+}
+
+if [[ ${1:-} == --inside ]]; then
+  cd "$3" && [[ $2 == manifest ]] || ip link set lo up
+  "$2"
+  exit
+fi
+(($#)) || set -- laptop kubeadm manifest
+for part; do
+  folder=$(mktemp -d) isolation=(unshare --net --mount --pid --fork --mount-proc --kill-child)
+  [[ $part != manifest ]] || isolation=()
+  "${isolation[@]}" e2e/standalone.sh --inside "$part" "$folder" || die "$part has failed: its logs are in $folder"
+  rm -rf "$folder"
+  say "$part works"
+done
