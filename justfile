@@ -203,7 +203,7 @@ upgrades: install
     {{ scenarios }} --test upgrades
 
 # The guide to the steward alone: on a laptop, with a control plane as kubeadm lays it out, and its manifest in the dev cluster
-[group("stages of test-long"), metadata("bin/etcd-steward", "deploy/standalone", "docs/usage/standalone.md", "e2e/standalone.sh")]
+[group("stages of test-long"), metadata("bin/*", "deploy/standalone", "docs/usage/standalone.md", "e2e/standalone.sh")]
 standalone: install
     e2e/standalone.sh
 

@@ -1,7 +1,8 @@
 #!/bin/bash
-# Follow docs/usage/standalone.md: on a laptop, with a control plane as kubeadm lays it out, and with the manifest in the dev cluster.
+# Follow docs/usage/standalone.md: on a laptop, with a control plane as kubeadm lays it out, with the manifest in the dev cluster,
+# and with an encrypted bucket from which an Etcd starts.
 #
-#   standalone.sh [laptop|kubeadm|manifest]...    default: all. `manifest` needs `just install`
+#   standalone.sh [laptop|kubeadm|manifest|bucket]...    default: all. The last two need `just install`
 #
 # The first two run the guide's own code blocks, with its ports and paths, in namespaces of their own.
 # shellcheck source=cluster/lib.sh
@@ -65,6 +66,7 @@ start_control_plane() { # as the kubelets would, from the manifests
 
 objects() { kubectl get -n shop namespace/shop -o json | jq -r .metadata.uid && kubectl get -n shop all,cm,secret,sa -o json | jq -r '.items[].metadata.uid' | sort; }
 latest_version() { kubectl get --raw /api/v1/configmaps | jq -r .metadata.resourceVersion; }
+deletion_is_stored() { log=$(on_node 1 "$(block 'keys log /registry')") && [[ $log == *delete* ]]; }
 has_pods() { [[ $(kubectl get pods -n shop -o name | wc -l) == 3 ]]; }
 stop_processes() { pkill -KILL -x "$1"; while pgrep -x "$1" >/dev/null; do sleep 0.1; done; } # only those of this PID namespace
 
@@ -92,7 +94,6 @@ kubeadm() {
   before=$(objects) version=$(latest_version) && sleep 3
   kubectl delete namespace shop
 
-  deletion_is_stored() { log=$(on_node 1 "$(block 'keys log /registry')") && [[ $log == *delete* ]]; }
   retry 60 deletion_is_stored
   echo "$log"
   # The log is sorted newest first, and may reach back to the creation of the namespace.
@@ -129,15 +130,64 @@ manifest() {
   kubectl -n kube-system logs -l app.kubernetes.io/name=etcd-steward
 }
 
+refuses() { # refuses TEXT FLAG...: `snapshot` exits at its start, and says so
+  local said
+  said=$(timeout 60 etcd-steward snapshot "${@:2}" 2>&1) && die "snapshot ${*:2} has worked"
+  [[ $said == *"$1"* ]] || die "snapshot ${*:2} doesn't say $1: $said"
+  echo "$said"
+}
+
+bucket() {
+  local s3=$STATE/stores/s3 name=standalone-$RANDOM store
+  etcd_certificates pki && etcd_certificates other && age-keygen -o key.txt 2>/dev/null
+  export ETCDCTL_ENDPOINTS=https://127.0.0.1:23791 ETCDCTL_CACERT=pki/ca.crt AWS_APPLICATION_CREDENTIALS=$s3/secret
+  export ETCDCTL_CERT=pki/healthcheck-client.crt ETCDCTL_KEY=pki/healthcheck-client.key
+  etcd --data-dir data --listen-client-urls $ETCDCTL_ENDPOINTS --advertise-client-urls $ETCDCTL_ENDPOINTS --listen-peer-urls http://127.0.0.1:0 \
+    --client-cert-auth --cert-file pki/server.crt --key-file pki/server.key --trusted-ca-file pki/ca.crt &>etcd.log &
+  # shellcheck disable=SC2064
+  trap "jobs -p | xargs -r kill; kubectl delete namespace $name --ignore-not-found --wait=false" EXIT
+  retry 30 etcdctl user add root:secret && etcdctl user grant-role root root && etcdctl auth enable
+  store=(--store-provider S3 --store-container backups --store-prefix "$name" --store-endpoint "$(<"$s3/endpoint")" --allow-http --encryption-keys key.txt)
+  refuses 'refuses the login' "${store[@]}"
+  export ETCDCTL_USER=root:secret
+  refuses 'certificate' "${store[@]}" --cacert other/ca.crt
+  refuses 'certificate' "${store[@]}" --cert other/peer.crt --key other/peer.key
+  refuses 'may need https' "${store[@]}" --endpoints http://127.0.0.1:23791
+  refuses 'missing' "${store[@]/#backups/missing}"
+  etcd-steward snapshot "${store[@]}" --delta-snapshot-period 1s --listen-health 127.0.0.1:23792 &>steward.log &
+  retry 60 grep -q 'stored a snapshot' steward.log && etcdctl put /a in-a-delta
+  retry 60 etcd-steward keys get /a "${store[@]}"
+  if etcd-steward keys get /a "${store[@]:0:9}" 2>/dev/null; then die "the backups are readable without the key"; fi
+
+  kubectl create namespace $name && kubectl -n $name create secret generic s3 --from-file "$s3/secret"
+  kubectl -n $name create secret generic keys --from-file key.txt
+  kubectl -n $name apply -f - <<YAML
+apiVersion: druid.gardener.cloud/v1alpha1
+kind: Etcd
+metadata: {name: copy}
+spec:
+  replicas: 1
+  etcd: {authentication: true}
+  restoreFrom:
+    store: {provider: S3, container: backups, prefix: $name, endpointOverride: "$(<"$s3/endpoint")", secretRef: {name: s3}}
+    encryption: {secretRef: {name: keys}}
+YAML
+  kubectl -n $name wait etcd/copy --for condition=RestoredFromSource --timeout 3m && kubectl -n $name wait etcd/copy --for condition=Ready
+  [[ $(druidctl -n $name etcdctl copy -- get /a --print-value-only) == in-a-delta ]] || die "the Etcd lacks the key"
+}
+
+is_isolated() { [[ $1 == laptop || $1 == kubeadm ]]; }
+
 if [[ ${1:-} == --inside ]]; then
-  cd "$3" && [[ $2 == manifest ]] || ip link set lo up
+  cd "$3"
+  if is_isolated "$2"; then ip link set lo up; fi
   "$2"
   exit
 fi
-(($#)) || set -- laptop kubeadm manifest
+(($#)) || set -- laptop kubeadm manifest bucket
 for part; do
   folder=$(mktemp -d) isolation=(unshare --net --mount --pid --fork --mount-proc --kill-child)
-  [[ $part != manifest ]] || isolation=()
+  is_isolated "$part" || isolation=()
   "${isolation[@]}" e2e/standalone.sh --inside "$part" "$folder" || die "$part has failed: its logs are in $folder"
   rm -rf "$folder"
   say "$part works"

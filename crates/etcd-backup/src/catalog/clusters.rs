@@ -130,26 +130,21 @@ impl ClusterQuery<'_> {
             .iter()
             .filter_map(|origin| Some((origin.since, revisions(origin).into_iter().min()?)))
             .collect();
-        let is_of_other_time = |snapshot: &SnapshotClaim<'_>| match snapshot.cluster() {
-            Some(cluster) => {
-                let mut others = begun
-                    .iter()
-                    .filter(|origin| !is_current(origin))
-                    .chain(later.iter().copied());
-                others.any(|origin| origin.cluster == cluster)
-            }
-            // A snapshot from before a timeline began, but with later revisions, has what a restore has abandoned.
-            None => {
-                let name = snapshot.name;
-                beginnings
-                    .iter()
-                    .any(|(since, first)| name.created_on < *since && name.last_revision > *first)
-                    || later.iter().any(|origin| name.created_on > origin.since)
-            }
+        let abandoned = begun.iter().filter(|origin| !is_current(origin));
+        let others: Vec<_> = abandoned.chain(later.iter().copied()).collect();
+        // A snapshot from before a timeline began, but with later revisions, has what a restore has abandoned.
+        let is_out_of_place = |name: &SnapshotName| {
+            beginnings
+                .iter()
+                .any(|(since, first)| name.created_on < *since && name.last_revision > *first)
+                || later.iter().any(|origin| name.created_on > origin.since)
         };
-        let eligibility = |snapshot| match is_of_other_time(snapshot) {
-            true => Eligibility::OfOtherCluster,
-            false => Eligibility::Candidate,
+        let eligibility = |snapshot: &SnapshotClaim<'_>| match snapshot.cluster() {
+            Some(cluster) if others.iter().any(|origin| origin.cluster == cluster) => {
+                Eligibility::OfOtherCluster
+            }
+            None if is_out_of_place(snapshot.name) => Eligibility::OfOtherCluster,
+            Some(_) | None => Eligibility::Candidate,
         };
         snapshots.iter().map(eligibility).collect()
     }

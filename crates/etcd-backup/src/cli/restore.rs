@@ -123,7 +123,9 @@ impl Job<'_> {
             history: History::Kept,
             minor: args.etcd_version,
             newest: None,
-            bump_revision: args.bump_revision.or(is_whole_cluster.then_some(safe_bump)),
+            bump_revision: args
+                .bump_revision
+                .or_else(|| is_whole_cluster.then_some(safe_bump)),
             unknown_lease_ttl: args.unknown_lease_ttl,
             auth: None,
             overrides: args.overrides(),

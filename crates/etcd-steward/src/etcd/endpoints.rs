@@ -4,13 +4,15 @@
 //! member that is cut off, while other requests show a healthy cluster.
 
 use std::{
-    fmt,
+    error::Error,
+    iter,
     sync::atomic::{AtomicUsize, Ordering},
 };
 
 use etcd_backup::etcd::Endpoint;
 use futures::future::join_all;
 use service::error_chain;
+use tonic::{Code, Status};
 
 use super::{EtcdError, answer::Answer};
 
@@ -24,7 +26,7 @@ pub struct Endpoints {
 /// Why no member can be chosen.
 #[derive(Debug, thiserror::Error)]
 pub enum NoMember {
-    #[error("{}", Failures(.0))]
+    #[error("{}", .0.iter().map(describe).collect::<Vec<_>>().join("; "))]
     Silent(Vec<(String, EtcdError)>),
     #[error("{0} and {1} are members of different clusters: name only those of one")]
     Mixed(String, String),
@@ -36,19 +38,41 @@ impl NoMember {
     }
 }
 
-struct Failures<'a>(&'a [(String, EtcdError)]);
-
-impl fmt::Display for Failures<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let failures = self.0.iter().map(|(url, error)| match error.is_login_refused() {
-            true => format!(
-                "{url} refuses the login ({}): give a user with the role root",
-                error.message()
-            ),
-            false => format!("{url}: {}", error_chain(error)),
-        });
-        f.write_str(&failures.collect::<Vec<_>>().join("; "))
+/// Names the cause in the user's terms. The client library would print all layers of a failed connection.
+fn describe((url, error): &(String, EtcdError)) -> String {
+    if error.is_login_refused() {
+        return format!(
+            "{url} refuses the login ({}): give a user with the role root",
+            error.message()
+        );
     }
+    let Some((status, cause)) = connection_failure(error) else {
+        return format!("{url}: {}", error_chain(error));
+    };
+    // With TLS 1.3, a client learns only after its handshake that its certificate is refused, and often just by the closing.
+    match (status.code(), url.starts_with("https:")) {
+        (Code::Unavailable, _) => format!("{url} can't be reached: {cause}"),
+        (_, true) => format!(
+            "{url} has closed the connection ({cause}): check the client certificate in --cert and --key"
+        ),
+        (_, false) => {
+            format!("{url} has closed the connection ({cause}): it may need https and certificates")
+        }
+    }
+}
+
+/// The status of a call that etcd hasn't answered, and its innermost cause.
+fn connection_failure(error: &EtcdError) -> Option<(&Status, &dyn Error)> {
+    let EtcdError::Call { source, .. } = error else {
+        return None;
+    };
+    let etcd_client::Error::GRpcStatus(status) = source.as_ref() else {
+        return None;
+    };
+    Some((
+        status,
+        iter::successors(status.source(), |&cause| cause.source()).last()?,
+    ))
 }
 
 impl Endpoints {

@@ -64,7 +64,7 @@ impl Source {
             store: Arc::new(store_config.open_without_manifests().unwrap()),
             secondary: None,
             settings: BackupSettings::new(&spec, store.with_extension("temp")).unwrap(),
-            connector,
+            etcd: (&connector).into(),
             status,
             kubernetes: None,
             metrics: Metrics::new(&service::metrics::Registry::default()),

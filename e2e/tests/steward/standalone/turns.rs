@@ -91,7 +91,9 @@ fn one_steward_outlives_each_member_and_a_restart_of_all() -> Result<()> {
     let steward = cluster.start_steward(&[])?;
     cluster.wait_until_stored(1)?;
     for down in [&[0][..], &[1], &[2], &[0, 1, 2]] {
-        down.iter().for_each(|at| cluster.members[*at] = None);
+        for at in down {
+            cluster.members[*at] = None;
+        }
         if down.len() > 1 {
             cluster.start_members();
         }

@@ -72,7 +72,7 @@ pub struct Args {
 
 impl Args {
     pub(super) fn product(&self) -> Product<'_> {
-        let folder = self.data_dir.as_deref().unwrap_or(Path::new(""));
+        let folder = self.data_dir.as_deref().unwrap_or_else(|| Path::new(""));
         match &self.to_snapshot {
             Some(file) => Product::Snapshot(file),
             None if self.all_members => Product::AllMembers(folder),
