@@ -274,12 +274,15 @@ impl Life {
     /// Runs until the end is right, and the controllers have written nothing for a while.
     async fn settle(&mut self) -> Result<()> {
         let last_step = self.world.lock().second;
+        // The world shows an eviction only in its next second, so no leap may come in between.
+        let mut last_event = last_step;
         loop {
-            self.leap(last_step).await;
+            self.leap(last_event).await;
             self.second().await?;
             // Not for ever, or the controllers would never rest.
-            if self.world.lock().second < last_step + 60 {
-                self.evict(0.01);
+            let now = self.world.lock().second;
+            if now < last_step + 60 && self.evict(0.01) {
+                last_event = now;
             }
             let world = self.world.lock();
             let is_quiet = world.second >= world.written_at.max(last_step) + QUIET_SECONDS;

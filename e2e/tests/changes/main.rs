@@ -28,6 +28,8 @@ use tokio::{runtime, task::LocalSet};
 use self::{judge::Seen, life::Life, world::SharedWorld};
 
 const DEFAULT_LIVES: u64 = 60;
+/// Like the seeds in rare_seeds.txt, for lives with evictions and a policy.
+const RARE_WITH_DISRUPTIONS: [u64; 3] = [97, 410, 443];
 /// How many lines of a life are printed.
 const TRACE_LINES: usize = 2000;
 
@@ -58,6 +60,7 @@ fn rare_lives_have_no_violation() {
         .filter(|line| !line.starts_with('#'));
     let seeds = seeds.flat_map(str::split_whitespace);
     check_all(seeds.map(|seed| seed.parse().unwrap()), |_| false, false);
+    check_all(RARE_WITH_DISRUPTIONS.into_iter(), |_| true, false);
 }
 
 /// Checks the lives on all cores, until one has a violation. Returns what each of them has seen.

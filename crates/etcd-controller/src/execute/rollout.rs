@@ -348,9 +348,8 @@ async fn take_step(
         && let pod @ Some(_) = pod_of(etcd, &pods, member.ordinal)
         && let Some(refusal) = successor::refusal(ctx.client(), &set, pod, member.ordinal).await?
     {
-        if step == RolloutStep::ReplaceServing(member) {
-            cluster.withhold(ctx, etcd, member).await?;
-        }
+        // A broken pod may have an earlier edit that never served. It is replaced once the served setup is back.
+        cluster.withhold(ctx, etcd, member).await?;
         slots::free_if_ready(ctx.caches, limit, etcd);
         return Ok(Attempt::Blocked(Obstacle::refusal(&refusal), ASK_AGAIN_AFTER));
     }

@@ -38,6 +38,8 @@ const CLAIM_DELETION_TIME: Duration = Duration::from_mins(2);
 /// How long failed probes of a new pod aren't a fault. The kubelet warns of each, also while a steward on a busy node
 /// is still starting.
 const STARTUP_PROBE_TIME: Duration = Duration::from_mins(2);
+/// What the scheduler says of a pod that waits for a volume.
+const UNBOUND_CLAIMS: &str = "unbound immediate PersistentVolumeClaims";
 
 /// What keeps the members of an Etcd from serving.
 #[derive(Debug, Default)]
@@ -229,6 +231,7 @@ pub(crate) async fn pod_fault(client: &Client, pod: &Pod, now: Timestamp) -> Opt
         return (!is_probed).then(|| pod::not_started(&name, message(last)));
     }
     let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &namespace);
+    let mut unexplained = None;
     for volume in spec.volumes.iter().flatten() {
         let claim = match &volume.persistent_volume_claim {
             Some(source) => source.claim_name.clone(),
@@ -245,17 +248,29 @@ pub(crate) async fn pod_fault(client: &Client, pod: &Pod, now: Timestamp) -> Opt
         let mut events = events(client, &namespace, &selector).await;
         events.retain(|event| seen_at(event) >= pod.creation_timestamp().map(|created| created.0));
         if let Some(cause) = binding_problem(&events) {
-            return Some(Blockage {
-                code: member_fault::VOLUME_NOT_BOUND,
-                description: format!(
-                    "PersistentVolumeClaim {claim} gets no volume ({}): correct its class or size in the spec, or \
-                     check the storage class and its provisioner",
-                    excerpt(cause)
-                ),
-            });
+            return Some(not_bound(&claim, cause));
         }
+        unexplained.get_or_insert(claim);
     }
-    fault
+    // Events are throttled, and may all be from before the pod. The scheduler still tells that no node is to blame.
+    let lacks_volume = fault
+        .as_ref()
+        .is_some_and(|fault| fault.description.contains(UNBOUND_CLAIMS));
+    let claim = unexplained.filter(|_| lacks_volume);
+    claim
+        .map(|claim| not_bound(&claim, "no recent Event says why"))
+        .or(fault)
+}
+
+fn not_bound(claim: &str, cause: &str) -> Blockage {
+    Blockage {
+        code: member_fault::VOLUME_NOT_BOUND,
+        description: format!(
+            "PersistentVolumeClaim {claim} gets no volume ({}): correct its class or size in the spec, or check the \
+             storage class and its provisioner",
+            excerpt(cause)
+        ),
+    }
 }
 
 fn is_bound(claim: &PersistentVolumeClaim) -> bool {

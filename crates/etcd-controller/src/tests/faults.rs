@@ -119,6 +119,24 @@ async fn faults_that_only_events_show_are_named() {
     }
 }
 
+/// As `Unschedulable`, the fault would count against a new setup, and correcting the claim wouldn't end its rollback.
+#[tokio::test]
+async fn an_unbound_claim_is_named_also_without_events() {
+    let message =
+        "0/3 nodes are available: pod has unbound immediate PersistentVolumeClaims. preemption: none";
+    let unscheduled =
+        json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message});
+    let server = with_pod(&json!({"phase": "Pending", "conditions": [unscheduled]})).await;
+    let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "c"}}]);
+    server.patch::<Pod>("main-2", &json!({"spec": {"volumes": volumes}}));
+    assert_reported(
+        &server,
+        "VolumeNotBound",
+        "PersistentVolumeClaim c gets no volume",
+    )
+    .await;
+}
+
 #[tokio::test]
 async fn what_a_steward_reports_comes_and_goes_also_while_suspended() {
     for annotations in [json!({}), json!({annotation::SUSPEND_SPEC_RECONCILE: ""})] {
