@@ -120,7 +120,8 @@ pub(crate) fn run_stateful_set(objects: &mut Objects, policy: Option<Policy>) {
                     .as_array_mut()
                     .unwrap()
                     .push(json!({"name": ETCD, "persistentVolumeClaim": {"claimName": claim}}));
-                let event = format!("{name}-refused");
+                // A StatefulSet that is created again gets Events of its own.
+                let event = format!("{name}-refused-to-{}", text(&set, "/metadata/uid"));
                 if let Some(refusal) = policy.and_then(|policy| policy.refusal(&name, &pod)) {
                     let message = format!("create Pod {name} in StatefulSet {ETCD} failed error: {refusal}");
                     warn(

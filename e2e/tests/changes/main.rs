@@ -29,7 +29,7 @@ use self::{judge::Seen, life::Life, world::SharedWorld};
 
 const DEFAULT_LIVES: u64 = 60;
 /// Like the seeds in rare_seeds.txt, for lives with evictions and a policy.
-const RARE_WITH_DISRUPTIONS: [u64; 3] = [97, 410, 443];
+const RARE_WITH_DISRUPTIONS: [u64; 4] = [97, 410, 443, 2482];
 /// How many lines of a life are printed.
 const TRACE_LINES: usize = 2000;
 
