@@ -67,6 +67,7 @@ start_control_plane() { # as the kubelets would, from the manifests
 objects() { kubectl get -n shop namespace/shop -o json | jq -r .metadata.uid && kubectl get -n shop all,cm,secret,sa -o json | jq -r '.items[].metadata.uid' | sort; }
 latest_version() { kubectl get --raw /api/v1/configmaps | jq -r .metadata.resourceVersion; }
 deletion_is_stored() { log=$(on_node 1 "$(block 'keys log /registry')") && [[ $log == *delete* ]]; }
+has_listed_again() { (($(grep -c 'Listing and watching.*v1.Pod"' scheduler.log) > 1)); }
 has_pods() { [[ $(kubectl get pods -n shop -o name | wc -l) == 3 ]]; }
 stop_processes() { pkill -KILL -x "$1"; while pgrep -x "$1" >/dev/null; do sleep 0.1; done; } # only those of this PID namespace
 
@@ -87,6 +88,8 @@ kubeadm() {
     on_node $n "exec etcd-steward snapshot --endpoints https://10.0.0.$n:2379 --listen-health 10.0.0.$n:2382 --cacert $PKI/ca.crt \
       --cert $PKI/healthcheck-client.crt --key $PKI/healthcheck-client.key --store-provider Local --store-container /var/backups/etcd" &>"steward-$n.log" &
   done
+  # A client that watches throughout.
+  kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 --v 3 &>scheduler.log &
   kubectl create namespace shop && kubectl -n shop create deployment web --image web --replicas 3
   kubectl -n shop create secret generic token --from-literal a=b && kubectl -n shop expose deployment web --port 80
   retry 90 has_pods
@@ -109,6 +112,7 @@ kubeadm() {
   [[ $(objects) == "$before" ]] || die "the objects differ from those before the deletion"
   # This answer makes a client list again. With a lower revision, its watch would hang, or miss the objects that are back.
   kubectl get --raw "/api/v1/configmaps?watch=1&timeoutSeconds=5&resourceVersion=$version" | grep -q '"code":410' || die "an old watch goes on"
+  retry 120 has_listed_again
   for n in 1 2 3; do retry 180 grep -q 'stored a snapshot.*Full-00000000-1' "steward-$n.log"; done
   say "all $(wc -l <<<"$before") objects are back with their UIDs, and the stewards have begun a new timeline"
 }
