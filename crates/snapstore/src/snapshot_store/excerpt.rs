@@ -8,7 +8,8 @@
 //!
 //! - A store that fits on one page is listed whole.
 //! - Only deltas between two full snapshots of one history are left out. Whatever else a store has is listed, such as deltas
-//!   whose full snapshot is gone.
+//!   whose full snapshot is gone. The exception is such a delta whose name sorts among omitted ones with longer revisions. It is
+//!   listed, and deleted by retention, once those are gone.
 //! - A listed chain is complete: it has the delta that spans its full snapshot, however early that begins, and its last one.
 //! - [`Listing::omitted`] says what is left out. That is unknown, and never absent.
 //!
