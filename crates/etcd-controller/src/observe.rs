@@ -104,7 +104,7 @@ pub(crate) async fn observe<'a>(
     let (stage, takeover) = Box::pin(takeover::assess(ctx, etcd)).await?;
     let mut seen = Observed {
         etcd,
-        is_update_halted: ctx.caches.update_halt.cause().is_some(),
+        is_update_halted: ctx.caches.update_halt.is_halted(),
         is_own: matches!(stage, Stage::Own),
         mode: mode(ctx, etcd, stage),
         takeover,

@@ -266,7 +266,7 @@ impl Rollouts {
     /// the update doesn't wait for those.
     fn holds_back(&self, ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> bool {
         let record = || trial::record(ctx.caches, etcd);
-        if ctx.caches.update_halt.cause().is_some() {
+        if ctx.caches.update_halt.is_halted() {
             return is_marked(set) || record().is_some_and(|record| record.awaits_update(set));
         }
         is_marked(set)

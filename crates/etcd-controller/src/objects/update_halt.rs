@@ -50,6 +50,10 @@ pub(crate) struct UpdateHalt {
 }
 
 impl UpdateHalt {
+    pub(crate) fn is_halted(&self) -> bool {
+        self.cause.borrow().is_some()
+    }
+
     /// Where and how the update has failed; `None` unless it is halted.
     pub(crate) fn cause(&self) -> Option<String> {
         self.cause.borrow().clone()
@@ -109,7 +113,7 @@ impl UpdateHalt {
     /// Notices that an administrator has deleted the ConfigMap, and keeps the `gauge` current.
     pub(crate) async fn follow(self, context: Context, update: String, gauge: Gauge) {
         loop {
-            gauge.set(self.cause().is_some().into());
+            gauge.set(self.is_halted().into());
             sleep(POLL_INTERVAL).await;
             if let Err(error) = self.read(&context, &update).await {
                 warn!(

@@ -16,7 +16,7 @@ use crate::{
 };
 
 pub(crate) fn default_images(ctx: StepContext<'_>, etcd: &Etcd) -> Images {
-    let is_halted = ctx.caches.update_halt.cause().is_some();
+    let is_halted = ctx.caches.update_halt.is_halted();
     let kept = is_halted.then(|| served_images(ctx, etcd)).flatten();
     kept.unwrap_or_else(|| ctx.config.images.clone())
 }

@@ -58,7 +58,7 @@ pub(super) async fn carry_over(
             },
             is_failing: set.is_none_or(|set| is_failing(ctx, etcd, set)),
             separates_templates: separates_templates(ctx, etcd),
-            is_update_halted: ctx.caches.update_halt.cause().is_some(),
+            is_update_halted: ctx.caches.update_halt.is_halted(),
         };
         setup::carry_over(
             &mut wanted_config,

@@ -18,7 +18,6 @@ use std::{
 
 use api::{Namespaced as _, v1alpha1::Etcd};
 use kube::ResourceExt as _;
-use operator::policy::Profile;
 use tokio::time::Instant;
 
 use super::{may_roll_out, trial};
@@ -51,7 +50,7 @@ impl Canaries {
 
     /// Notes that the Etcd has the objects of this Druid, as far as it can get them.
     pub(super) fn note(&self, ctx: StepContext<'_>, etcd: &Etcd) {
-        if ctx.caches.update_halt.cause().is_some() {
+        if ctx.caches.update_halt.is_halted() {
             // After the halt, the canaries have to get the update again.
             *lock(&self.started) = Instant::now();
             self.reconciled.lock().clear();
@@ -66,7 +65,7 @@ impl Canaries {
 
     /// The namespace and name of a canary that the update of this Etcd has to wait for.
     pub(super) fn awaited(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Option<String> {
-        if is_canary(etcd) || ctx.operator.policy.profile == Profile::Restricted {
+        if is_canary(etcd) || ctx.operator.policy.is_restricted() {
             return None;
         }
         let mut found = lock(&self.found);
