@@ -4,8 +4,6 @@
 
 pub(super) mod watch;
 
-use std::time::Duration;
-
 use jiff::Timestamp;
 use snapstore::{Listing, SnapshotKind, StoredSnapshot, lineage::Origin};
 
@@ -14,12 +12,9 @@ use super::{
     context::BackupContext,
     final_request,
     findings::precedence::{ClusterBackups, is_recent, must_yield_to},
-    settings::BackupSettings,
 };
 use crate::backup_handle::BackupError;
 
-/// The period that is assumed for another cluster's deltas if this one stores none.
-const ASSUMED_DELTA_PERIOD: Duration = Duration::from_mins(1);
 /// The words that messages use for the cluster of unattributed snapshots.
 pub(super) const UNATTRIBUTED_CLUSTER: &str = "an etcd cluster that its snapshots don't name";
 
@@ -62,7 +57,7 @@ impl PrefixClusters {
     /// Fails with `PrefixInUse` if another cluster has precedence.
     pub(super) fn check_precedence(&self, context: &BackupContext) -> Result<(), BackupError> {
         let (own, now) = (self.own.as_ref(), Timestamp::now());
-        let period = delta_period(&context.settings);
+        let period = context.settings.assumed_delta_period();
         let Some(other) = must_yield_to(&self.origin, own, &self.others, period, now) else {
             return Ok(());
         };
@@ -116,7 +111,7 @@ impl PrefixClusters {
         context: &BackupContext,
         listing: &Listing,
     ) -> Result<(), BackupError> {
-        let (period, now) = (delta_period(&context.settings), Timestamp::now());
+        let (period, now) = (context.settings.assumed_delta_period(), Timestamp::now());
         let is_recent_delta = |stored: &&StoredSnapshot| {
             stored.name.kind == SnapshotKind::Delta
                 && context.manifests.is_unattributed(&stored.name)
@@ -141,10 +136,6 @@ impl PrefixClusters {
         let own = &self.origin.cluster;
         context.manifests.without_others(listing, own)
     }
-}
-
-pub(super) fn delta_period(settings: &BackupSettings) -> Duration {
-    settings.delta_period.unwrap_or(ASSUMED_DELTA_PERIOD)
 }
 
 /// Describes a cluster for messages to users.

@@ -15,6 +15,9 @@ use snapstore::{
 
 use super::mounts::Mounts;
 
+/// The period that is assumed for another cluster's deltas if this one stores none.
+const ASSUMED_DELTA_PERIOD: Duration = Duration::from_mins(1);
+
 #[derive(Debug, Clone)]
 pub struct BackupSettings {
     /// Schedule of full snapshots.
@@ -61,6 +64,11 @@ pub enum SettingsError {
 }
 
 impl BackupSettings {
+    /// How often another steward that uses the prefix is assumed to store deltas.
+    pub(super) fn assumed_delta_period(&self) -> Duration {
+        self.delta_period.unwrap_or(ASSUMED_DELTA_PERIOD)
+    }
+
     /// `temp` is the folder for temporary files.
     pub fn new(spec: &BackupSpec, temp: PathBuf) -> Result<Self, SettingsError> {
         let compression = match spec.compression() {

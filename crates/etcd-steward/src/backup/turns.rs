@@ -27,9 +27,8 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
 use super::{
-    chain::{rivals, timeline::Timeline},
+    chain::{rivals, timeline},
     context::BackupContext,
-    prefix::delta_period,
 };
 use crate::{
     backup_handle::{BackupError, NewestChain},
@@ -85,17 +84,17 @@ impl Turns {
     }
 
     async fn try_to_win(&mut self) -> Result<(), BackupError> {
-        let (answer, mut timeline) = self.look().await?;
+        let (answer, mut chain) = self.look().await?;
         // If each member has a steward, and all start together, this lets only one of them begin.
         if !*self.has_turn.get_or_insert(answer.is_leader) {
             info!("standing by while another steward keeps the store up to date");
             loop {
-                let seen = timeline.chain;
+                let seen = chain;
                 let (stored, is_full_late) = self.stall(&seen).await?;
-                timeline = self.look().await?.1;
+                chain = self.look().await?.1;
                 let name = |chain: &NewestChain| chain.full.as_ref().map(|full| full.name.clone());
-                let has_new_full = name(&timeline.chain) != name(&seen);
-                if timeline.chain.last_revision() <= stored && !(is_full_late && has_new_full) {
+                let has_new_full = name(&chain) != name(&seen);
+                if chain.last_revision() <= stored && !(is_full_late && has_new_full) {
                     break;
                 }
             }
@@ -105,12 +104,12 @@ impl Turns {
         Ok(())
     }
 
-    async fn look(&self) -> Result<(Answer, Timeline), BackupError> {
+    async fn look(&self) -> Result<(Answer, NewestChain), BackupError> {
         let (context, answer) = (&self.context, self.endpoints.choose().await?);
-        let timeline = Box::pin(Timeline::enter(context, &answer, delta_period(&context.settings))).await?;
+        let chain = Box::pin(timeline::enter(context, answer.cluster)).await?;
         let version = Some(answer.version.clone());
         context.status.update(|status| status.etcd_version = version);
-        Ok((answer, timeline))
+        Ok((answer, chain))
     }
 
     /// Returns once the chain has lacked something for a whole round: the revision at which it ends, and whether that is only a
@@ -132,7 +131,7 @@ impl Turns {
             context
                 .metrics
                 .set_uncovered(0, (!was_behind).then(Timestamp::now));
-            sleep(jitter(2 * delta_period(settings) + UPLOAD_TIME)).await;
+            sleep(jitter(2 * settings.assumed_delta_period() + UPLOAD_TIME)).await;
             current = session.request(Answer::ask).await?.revision;
             if !was_behind {
                 if current == stored && late_from.is_some_and(|late| late < Timestamp::now()) {

@@ -56,7 +56,7 @@ pub(crate) struct Client {
     features: Mutex<Features>,
     /// The bucket's settings, and when they were read.
     pub(super) immutability: Mutex<Option<(Immutability, Instant)>>,
-    /// Whether a listing can begin after any name, once that was tried.
+    /// Whether the server can begin a listing after any name. Unset until a probe has shown it.
     pub(super) can_skip: OnceLock<bool>,
     /// Whether the provider isn't known to enforce `If-None-Match` when it accepts it.
     pub(super) may_ignore_conditions: bool,

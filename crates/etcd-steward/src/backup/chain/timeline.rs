@@ -16,7 +16,7 @@
 //! again, but is behind the store, so a full snapshot begins `hash(a)`, whose lineage names `a`. The newest state now comes from
 //! `hash(a)`, and a time before the restore from `a`.
 
-use std::{iter, time::Duration};
+use std::iter;
 
 use etcd_backup::restore::MIN_REVISION_BUMP;
 use jiff::Timestamp;
@@ -45,44 +45,44 @@ const RESTORED_FROM: i64 = MIN_REVISION_BUMP / 2;
 
 /// The timeline to which the next snapshot belongs.
 #[derive(Debug)]
-pub(in crate::backup) struct Timeline {
+struct Timeline {
     lineage: Lineage,
     /// Empty for a new timeline.
-    pub(in crate::backup) chain: NewestChain,
+    chain: NewestChain,
     /// Whether the timeline is new, or was replaced, while another has stored so recently that it may still run.
     is_contested: bool,
 }
 
-impl Timeline {
-    /// Finds the timeline of the cluster that has given `answer`, and makes it that of the backups.
-    pub(in crate::backup) async fn enter(
-        context: &BackupContext,
-        answer: &Answer,
-        period: Duration,
-    ) -> Result<Self, BackupError> {
-        let mut timeline = Self::read(context, answer, period).await?;
-        if timeline.is_contested {
-            // Right after a restore, the predecessor looks like another cluster that uses the prefix. Only that goes on storing.
-            sleep(recent_age(period)).await;
-            timeline = Self::read(context, answer, period).await?;
-        }
-        set_timeline(context, &timeline.lineage);
-        Ok(timeline)
+/// Finds the timeline of the etcd with the ID `cluster`, and makes it that of the backups. Returns its newest chain.
+pub(in crate::backup) async fn enter(
+    context: &BackupContext,
+    cluster: u64,
+) -> Result<NewestChain, BackupError> {
+    let mut timeline = Timeline::read(context, cluster).await?;
+    if timeline.is_contested {
+        // Right after a restore, the predecessor looks like another cluster that uses the prefix. The wait tells them apart:
+        // only another cluster goes on storing.
+        sleep(recent_age(context.settings.assumed_delta_period())).await;
+        timeline = Timeline::read(context, cluster).await?;
     }
+    set_timeline(context, &timeline.lineage);
+    Ok(timeline.chain)
+}
 
-    async fn read(context: &BackupContext, answer: &Answer, period: Duration) -> Result<Self, BackupError> {
+impl Timeline {
+    async fn read(context: &BackupContext, cluster: u64) -> Result<Self, BackupError> {
         let store_error = |source| context.store_error(source);
         let listing = context.store.list_newest().await.map_err(store_error)?;
         let origins = origins(context, &listing).await.map_err(store_error)?;
-        let now = Timestamp::now();
+        let (now, period) = (Timestamp::now(), context.settings.assumed_delta_period());
         let is_alive = |origin: &Origin| is_recent(origin.until, period, now);
         let new = |lineage| Self {
             lineage,
             chain: NewestChain::default(),
             is_contested: origins.iter().any(is_alive),
         };
-        let Some((latest, next)) = latest_generation(answer.cluster, &origins) else {
-            return Ok(new(Lineage::succeeding(&hex_id(answer.cluster), &[])));
+        let Some((latest, next)) = latest_generation(cluster, &origins) else {
+            return Ok(new(Lineage::succeeding(&hex_id(cluster), &[])));
         };
         set_timeline(context, &latest.lineage);
         let chain = NewestChain::new(&context.manifests.only_of(listing, latest));
