@@ -40,7 +40,7 @@ mod testing;
 mod toolbox;
 mod tunnel;
 
-use std::process::ExitCode;
+use std::{panic, process::ExitCode, thread};
 
 use clap::CommandFactory as _;
 
@@ -49,6 +49,10 @@ use crate::{
     error::{CtlError, Outcome, Result, io_error},
 };
 
+/// Commands run in a thread of their own, because the main thread has only 1 MiB of stack on Windows. This is what it has on
+/// Linux and macOS.
+const STACK_SIZE: usize = 8 << 20;
+
 /// Answers a shell or kubectl, if it has started this process to complete a command line.
 pub fn complete() -> Option<ExitCode> {
     completion::answer(Cli::command).then_some(ExitCode::SUCCESS)
@@ -56,6 +60,13 @@ pub fn complete() -> Option<ExitCode> {
 
 /// Runs the command in the arguments of this process, and prints its error to standard error.
 pub fn run() -> ExitCode {
+    match thread::Builder::new().stack_size(STACK_SIZE).spawn(run_command) {
+        Ok(command) => command.join().unwrap_or_else(|panic| panic::resume_unwind(panic)),
+        Err(_) => run_command(),
+    }
+}
+
+fn run_command() -> ExitCode {
     let cli = Cli::from_words(std::env::args_os().collect()).unwrap_or_else(|error| error.exit());
     match block_on(cli.run()) {
         Ok(Outcome::Success) | Err(CtlError::PipeClosed) => ExitCode::SUCCESS,

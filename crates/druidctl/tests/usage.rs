@@ -13,6 +13,18 @@ fn druidctl() -> Command {
     command
 }
 
+/// An unoptimized druidctl needs more than this for its command line alone.
+#[cfg(unix)]
+#[test]
+fn commands_do_not_depend_on_the_stack_of_the_main_thread() {
+    let mut shell = Command::new("sh");
+    let line = r#"ulimit -s 128 && exec "$0" reconcile --help"#;
+    shell
+        .args(["-c", line, env!("CARGO_BIN_EXE_druidctl")])
+        .assert()
+        .success();
+}
+
 #[test]
 fn wrong_usage_exits_with_2() {
     for args in [
