@@ -59,6 +59,10 @@ pub enum Capability {
     RenewSnapshotLeases,
     /// Reads the configuration files for its pod's template.
     ReadTemplateFiles,
+    /// Gives the user of an EtcdUser the role `root`.
+    GrantRoot,
+    /// Deletes later keys when it restores a prefix exactly.
+    RestoreKeysExactly,
 }
 
 impl Capability {
@@ -76,6 +80,8 @@ impl Capability {
             Self::RestoreKeys,
             Self::RenewSnapshotLeases,
             Self::ReadTemplateFiles,
+            Self::GrantRoot,
+            Self::RestoreKeysExactly,
         ]);
         all.map(|capability| capability.name().to_owned()).collect()
     }
@@ -100,6 +106,8 @@ impl Capability {
             Self::RestoreKeys => "RestoreKeys",
             Self::RenewSnapshotLeases => "RenewSnapshotLeases",
             Self::ReadTemplateFiles => "ReadTemplateFiles",
+            Self::GrantRoot => "GrantRoot",
+            Self::RestoreKeysExactly => "RestoreKeysExactly",
         }
     }
 

@@ -206,26 +206,24 @@ fn show_end(target: &Target, task: &EtcdOpsTask, shown: &str) {
         restore_keys::add_left_alone(&mut page, result);
         page.note();
     }
-    let advice = if outcome == Outcome::Success {
-        let undo = status
-            .result
-            .rewind
-            .as_ref()
-            .and_then(|rewind| rewind.undo_snapshot.as_ref());
-        undo.map(|snapshot| {
-            format!(
-                "To undo it, run `druidctl rewind {} --snapshot {}`",
-                target.path(),
-                shlex::try_quote(snapshot).unwrap_or_default()
-            )
-        })
-    } else {
-        let ended = find_condition(&status.conditions, condition::SUCCEEDED);
-        ended.and_then(|ended| {
-            hint::next_step(Subject::Task, None, &ended.reason, &target.etcd, &ended.message)
-        })
-    };
-    if let Some(advice) = advice {
+    let failure =
+        find_condition(&status.conditions, condition::SUCCEEDED).filter(|_| outcome != Outcome::Success);
+    let remedy = failure
+        .and_then(|ended| hint::next_step(Subject::Task, None, &ended.reason, &target.etcd, &ended.message));
+    let rewind = status
+        .result
+        .rewind
+        .as_ref()
+        .filter(|_| outcome == Outcome::Success);
+    let undo_rewind = rewind.and_then(|rewind| {
+        let snapshot = shlex::try_quote(rewind.undo_snapshot.as_ref()?).ok()?;
+        Some(format!("rewind {} --snapshot {snapshot}", target.path()))
+    });
+    let undo = undo_rewind.or_else(|| restore_keys::undo(task, &target.path()));
+    for advice in remedy
+        .into_iter()
+        .chain(undo.map(|undo| format!("To undo it, run `druidctl {undo}`")))
+    {
         Page::for_stderr()
             .line(&[Tone::Advice.of(format!("→ {}", target.scope.invocation.qualify(&advice)))])
             .note();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use etcd_client::{Client, GetOptions, KeyValue};
 use etcd_storage::checksum::{Sha256, Sha256Sum};
 
-use self::cursor::Cursor;
+pub use self::cursor::Cursor;
 use crate::etcd::{EtcdError, call_on_keys};
 
 const PAGE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -31,7 +31,7 @@ pub struct KeyspaceHash {
 /// Reads all keys at a positive `revision`, which the member must have applied.
 pub async fn hash(client: &Client, revision: i64) -> Result<KeyspaceHash, EtcdError> {
     let (mut hasher, mut keys) = (Sha256::default(), 0);
-    let (mut next, mut limit) = (Some(Cursor::new()), 1_usize);
+    let (mut next, mut limit) = (Some(Cursor::at(vec![0])), 1_usize);
     while let Some(cursor) = &next {
         let options = match cursor.end() {
             Some(end) => GetOptions::new().with_range(end),

@@ -10,7 +10,8 @@
 //!   modification revision, as an optimistic lock, and `deletions` covers what that guard can't see.
 //! - Attempts are idempotent, and store no progress. What is left to write follows from the backups, the consent and
 //!   the cluster, so another steward can continue after a crash.
-//! - The restore deletes nothing, and isn't atomic: each batch is a transaction of its own.
+//! - Only an exact restore deletes keys, and only those that its preview has seen, by the same guard.
+//! - The restore isn't atomic: each batch is a transaction of its own.
 //!
 //! # Example
 //!
@@ -21,6 +22,8 @@
 //!
 //! See docs/design/0051-restoring-keys.md.
 
+mod batches;
+mod cautions;
 mod deletions;
 mod error;
 mod limits;
@@ -30,7 +33,7 @@ mod site;
 mod source;
 mod verdict;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use etcd_backup::restore::RestorePoint;
 use steward_proto::v1::{KeysPreview, RestoreKeysResult};
@@ -38,13 +41,14 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use self::{
+    batches::Batches,
     deletions::Deletions,
     live::LiveKeys,
     report::Report,
     source::Source,
     verdict::{Entry, KeyPolicy, Verdict},
 };
-pub use self::{error::KeyRestoreError, limits::Limits, site::Site};
+pub use self::{error::KeyRestoreError, limits::Limits, site::Site, verdict::Mode};
 use crate::operations::ProgressReporter;
 
 /// The shortest pause after a transaction. The restore pauses for as long as the transaction took, to leave etcd to
@@ -57,8 +61,7 @@ pub struct KeyRestore {
     pub site: Site,
     pub prefix: Vec<u8>,
     pub point: RestorePoint,
-    /// Whether keys that exist with another value are overwritten.
-    pub overwrite: bool,
+    pub mode: Mode,
     /// The preview to which the user has agreed. Without a consent, nothing is written.
     pub consent: Option<KeysPreview>,
     /// The cluster's revision before the first attempt with this consent.
@@ -80,35 +83,46 @@ impl KeyRestore {
         };
         let mut pass = Pass {
             policy: KeyPolicy {
-                overwrite: self.overwrite,
+                mode: self.mode,
                 preview_revision: revision,
                 start_revision,
             },
             deletions: Deletions::after(revision, &self.prefix, &self.site, progress),
+            deleted_entries: 0,
             live,
             limits,
             progress,
         };
-        let mut report = pass.compare(&mut source).await?;
+        let is_exact = self.mode == Mode::Exact;
+        let mut report = pass
+            .compare(Batches::new(&mut source, &self.prefix, limits, is_exact))
+            .await?;
+        let deleted_before = if is_exact && self.consent.is_some() {
+            pass.vanished_keys().await?
+        } else {
+            0
+        };
         let preview = KeysPreview {
             cluster_id: pass.live.cluster_id(),
             revision,
             source_revision: source.revision,
-            digest: report.digest(&self.prefix, self.overwrite),
+            digest: report.digest(&self.prefix, self.mode),
         };
         if self.consent.as_ref().is_some_and(|consent| *consent != preview) {
             return Err(KeyRestoreError::OtherKeys);
         }
-        if report.keys() == 0 {
+        if report.keys() + deleted_before == 0 {
             return Err(KeyRestoreError::NoKeys(source.revision));
         }
         pass.live.check_room(limits, report.growth()).await?;
         if self.consent.is_some() {
             info!(keys = report.keys(), revision = source.revision, "restoring keys");
             source.rewind()?;
-            report = pass.write(&mut source, report.keys()).await?;
+            let batches = Batches::new(&mut source, &self.prefix, limits, is_exact);
+            report = pass.write(batches, report.keys()).await?;
+            report.add_deleted(deleted_before);
         }
-        Ok(report.into_result(preview, &source.warnings))
+        Ok(report.into_result(preview, &self.prefix, self.mode, &source.warnings))
     }
 
     /// The point to read from the backups. With a consent, a time is replaced by the revision to which the preview has
@@ -121,25 +135,28 @@ impl KeyRestore {
     }
 }
 
-/// Goes through the keys of the backups, one transaction's worth at a time.
+/// Goes through the keys, one transaction's worth at a time.
 struct Pass<'a> {
     policy: KeyPolicy,
     live: LiveKeys<'a>,
     deletions: Deletions<'a>,
+    /// How many of the compared keys are among the deletions.
+    deleted_entries: usize,
     limits: Limits,
     progress: &'a ProgressReporter,
 }
 
 impl Pass<'_> {
     /// Decides about each key, and writes nothing. Fails if a key that is to be written is too large for etcd.
-    async fn compare(&mut self, source: &mut Source) -> Result<Report, KeyRestoreError> {
+    async fn compare(&mut self, mut batches: Batches<'_>) -> Result<Report, KeyRestoreError> {
         let mut report = Report::default();
-        while let Some(batch) = source.next_batch(self.limits).await? {
+        while let Some(batch) = batches.next(&self.live).await? {
             for (entry, verdict) in batch.iter().zip(self.decide(&batch).await?) {
                 if verdict.expected_revision().is_some() && !self.limits.allow_request(entry.request_bytes())
                 {
                     return Err(KeyRestoreError::RequestTooLarge(report::name(&entry.key)));
                 }
+                self.deleted_entries += usize::from(self.deletions.contains(&entry.key));
                 report.add(entry, verdict);
             }
             let message = format!("has compared {} keys", report.keys());
@@ -148,9 +165,16 @@ impl Pass<'_> {
         Ok(report)
     }
 
-    async fn write(&mut self, source: &mut Source, total: i64) -> Result<Report, KeyRestoreError> {
+    /// How many keys were deleted since the preview, and are neither in the backups nor in the cluster. After a comparison,
+    /// those are the later keys that an earlier attempt has deleted.
+    async fn vanished_keys(&mut self) -> Result<i64, KeyRestoreError> {
+        self.deletions.catch_up(self.live.revision().await?).await?;
+        Ok(i64::try_from(self.deletions.len().saturating_sub(self.deleted_entries)).unwrap_or(i64::MAX))
+    }
+
+    async fn write(&mut self, mut batches: Batches<'_>, total: i64) -> Result<Report, KeyRestoreError> {
         let mut report = Report::default();
-        while let Some(batch) = source.next_batch(self.limits).await? {
+        while let Some(batch) = batches.next(&self.live).await? {
             for (entry, verdict) in batch.iter().zip(self.write_batch(&batch).await?) {
                 report.add(entry, verdict);
             }
@@ -178,7 +202,7 @@ impl Pass<'_> {
                 return Ok(verdicts);
             }
             let began = Instant::now();
-            let is_written = self.live.put_if_unchanged(&writes).await?;
+            let is_written = self.live.write_if_unchanged(&writes).await?;
             sleep(began.elapsed().max(MIN_PAUSE)).await;
             if is_written {
                 return Ok(verdicts);
@@ -191,9 +215,18 @@ impl Pass<'_> {
     async fn decide(&mut self, batch: &[Entry]) -> Result<Vec<Verdict>, KeyRestoreError> {
         let (found, revision) = self.live.read(batch).await?;
         self.deletions.catch_up(revision).await?;
+        // A key with its lease claims that the owner still wants it. That only holds if all else goes back too.
+        let leases = match self.policy.mode {
+            Mode::Exact => self.live.lasting_leases(batch).await?,
+            Mode::Missing | Mode::Overwrite => BTreeSet::new(),
+        };
         let verdicts = batch.iter().zip(found).map(|(entry, found)| {
-            let was_deleted = self.deletions.contains(&entry.key);
-            self.policy.decide(entry.had_lease, found, was_deleted)
+            if entry.stored.is_none() {
+                return self.policy.decide_later(found);
+            }
+            let lacks_lease = entry.lease() != 0 && !leases.contains(&entry.lease());
+            self.policy
+                .decide(lacks_lease, found, self.deletions.contains(&entry.key))
         });
         Ok(verdicts.collect())
     }

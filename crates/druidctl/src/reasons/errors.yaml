@@ -324,6 +324,10 @@ sections:
     with: ERR_RESTORE_KEYS
     meaning: The consent is for another cluster, prefix or point, or neither etcd nor the backups have what has changed since its preview.
     next: "[Make a new preview](../usage/keys.md#put-keys-back)."
+  - reasons: [NewerDataFound]
+    with: ERR_RESTORE_KEYS
+    meaning: Clients have changed keys below the prefix since the preview of an exact restore. All other keys were restored.
+    next: Stop those clients, and [restore the prefix again](../usage/keys.md#rewind-one-tenant).
   - reasons: [NoSpace, QuotaTooSmall]
     with: ERR_RESTORE_KEYS
     meaning: The database is full, or would have more than 95% of its quota with the keys.

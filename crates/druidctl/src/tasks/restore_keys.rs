@@ -1,6 +1,6 @@
 //! `druidctl keys restore`: one task shows what would be written, and a second one has the user's consent to that.
 
-use api::v1alpha1::{KeyGroup, RestoreKeysConfig, RestoreKeysResult};
+use api::v1alpha1::{EtcdOpsTask, KeyGroup, RestoreKeysConfig, RestoreKeysResult};
 use serde_json::json;
 use user_input::time_flags::{self, Point};
 
@@ -27,6 +27,9 @@ pub(crate) struct Args {
     /// Also write keys that exist with another value.
     #[arg(long)]
     overwrite: bool,
+    /// Make the prefix exactly what it was: overwrite, and also delete the keys that came later.
+    #[arg(long)]
+    exact: bool,
     #[command(flatten)]
     consent: Consent,
 }
@@ -37,6 +40,7 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         prefix: args.prefix.clone(),
         at: restore_point(&args.at),
         overwrite: args.overwrite.then_some(true),
+        exact: args.exact.then_some(true),
         consent: None,
     };
     if args.task.mode.dry_run {
@@ -65,19 +69,23 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     let mut page = Page::for_stderr();
     add_preview(&mut page, result);
     page.note();
-    if result.written() == 0 {
+    if result.written() + result.deleted.count == 0 {
         output::note("There is nothing to write.");
         args.task.mode.print_for_programs(looked)?;
         return Ok(Outcome::Success);
     }
+    let loss = match result.deleted.count {
+        0 => String::new(),
+        count => format!(", and loses {count}"),
+    };
     let consequence = format!(
-        "The running Etcd {} gets {} of these keys as they were at revision {}. That isn't atomic: clients see them arrive one \
+        "The running Etcd {} gets {} of these keys as they were at revision {}{loss}. That isn't atomic: clients see them arrive one \
          after another. Keys that change from now on are left alone. A snapshot is stored first.",
         target.path(),
         result.written(),
         preview.source_revision,
     );
-    if result.overwritten.count > 0 {
+    if result.overwritten.count + result.deleted.count > 0 {
         args.consent.confirm_loss(&consequence, &target.name)?;
     } else {
         args.consent.confirm(&consequence)?;
@@ -99,6 +107,12 @@ fn add_preview(page: &mut Page, result: &RestoreKeysResult) {
     );
     add_group(
         page,
+        "Created later, to be deleted",
+        Tone::Warning,
+        &result.deleted,
+    );
+    add_group(
+        page,
         "With another value, left alone without --overwrite",
         Tone::Faint,
         &result.different,
@@ -110,6 +124,27 @@ fn add_preview(page: &mut Page, result: &RestoreKeysResult) {
     for warning in &result.warnings {
         page.paragraph(&[Tone::Warning.of("! ")], &Tone::Plain.of(warning));
     }
+}
+
+/// The arguments of druidctl that undo an exact restore of the Etcd at `path`, also one that has failed halfway.
+pub(super) fn undo(task: &EtcdOpsTask, path: &str) -> Option<String> {
+    let config = task
+        .spec
+        .config
+        .restore_keys
+        .as_ref()
+        .filter(|config| config.exact == Some(true))?;
+    let revision = task
+        .status
+        .as_ref()?
+        .result
+        .restore_keys
+        .as_ref()?
+        .undo_revision?;
+    let prefix = shlex::try_quote(&config.prefix).ok()?;
+    Some(format!(
+        "keys restore {path} {prefix} --exact --at rev:{revision}"
+    ))
 }
 
 /// The keys that no flag brings back.

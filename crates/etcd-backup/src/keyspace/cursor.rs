@@ -9,21 +9,22 @@ const CHEAP_COUNT: i64 = 1024;
 const MAX_PREFIX_BITS: usize = 8 * 512;
 
 /// The next range to read: the keys from `start` on that share its first `prefix_bits`.
-pub(super) struct Cursor {
-    pub(super) start: Vec<u8>,
+#[derive(Debug)]
+pub struct Cursor {
+    pub start: Vec<u8>,
     prefix_bits: usize,
 }
 
 impl Cursor {
-    pub(super) fn new() -> Self {
+    pub fn at(start: Vec<u8>) -> Self {
         Self {
-            start: vec![0],
+            start,
             prefix_bits: 0,
         }
     }
 
     /// The first key after the range. `None` if the range reaches to the end of the keyspace.
-    pub(super) fn end(&self) -> Option<Vec<u8>> {
+    pub fn end(&self) -> Option<Vec<u8>> {
         let mut end = self.start.clone();
         end.resize(self.prefix_bits.div_ceil(8), 0);
         if let Some(partial) = end.get_mut(self.prefix_bits / 8) {
@@ -34,8 +35,15 @@ impl Cursor {
         Some(end)
     }
 
+    /// The first key after all that have a prefix. `None` if those reach to the end of the keyspace.
+    pub fn end_of(prefix: &[u8]) -> Option<Vec<u8>> {
+        let (start, prefix_bits) = (prefix.to_vec(), 8 * prefix.len());
+        Self { start, prefix_bits }.end()
+    }
+
     /// After a page from `first` to `last`, which had only some of the range's `count` keys.
-    pub(super) fn after_page(&self, first: &[u8], last: &[u8], count: i64) -> Self {
+    #[must_use]
+    pub fn after_page(&self, first: &[u8], last: &[u8], count: i64) -> Self {
         let mut prefix_bits = self.prefix_bits;
         if count > CHEAP_COUNT {
             let common = first.iter().zip(last).take_while(|(a, b)| a == b).count();
@@ -48,7 +56,7 @@ impl Cursor {
     }
 
     /// After a page with all `count` keys of the range. `None` at the end of the keyspace.
-    pub(super) fn after_range(&self, count: i64) -> Option<Self> {
+    pub fn after_range(&self, count: i64) -> Option<Self> {
         Some(Self {
             start: self.end()?,
             prefix_bits: self.prefix_bits.saturating_sub(if count == 0 { 4 } else { 1 }),
@@ -67,7 +75,7 @@ mod tests {
             keys.sort();
             let position = |bound: &Vec<u8>| keys.partition_point(|key| key < bound);
             let (mut read, mut counted, mut requests) = (0, 0, 0);
-            let mut next = Some(Cursor::new());
+            let mut next = Some(Cursor::at(vec![0]));
             while let Some(cursor) = next {
                 assert_eq!(position(&cursor.start), read);
                 let range = &keys[read..cursor.end().as_ref().map_or(keys.len(), position)];

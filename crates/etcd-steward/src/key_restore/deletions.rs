@@ -63,6 +63,10 @@ impl<'a> Deletions<'a> {
         self.keys.contains(&hash(key))
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
     /// Learns all deletions up to `revision`, which the member has applied.
     pub(super) async fn catch_up(&mut self, revision: i64) -> Result<(), KeyRestoreError> {
         while self.known_until < revision {

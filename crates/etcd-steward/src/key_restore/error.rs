@@ -29,7 +29,7 @@ pub enum KeyRestoreError {
     )]
     OtherCluster,
     #[error(
-        "the consent is for another prefix, point or setting of overwrite, or the backups have other keys now: make a new \
+        "the consent is for another prefix, point, or setting of overwrite or exact, or the backups have other keys now: make a new \
          preview"
     )]
     OtherKeys,

@@ -1,11 +1,12 @@
 //! Reads and writes the keys of the running cluster.
 
-use std::{slice, time::Duration};
+use std::{collections::BTreeSet, slice, time::Duration};
 
 use api::v1alpha1::Alarm;
-use etcd_backup::restore::Refusal;
+use etcd_backup::{keyspace::Cursor, restore::Refusal};
 use etcd_client::{
-    Client, Compare, CompareOp, ResponseHeader, StatusResponse, Txn, TxnOp, TxnOpResponse, TxnResponse,
+    Client, Compare, CompareOp, GetOptions, PutOptions, ResponseHeader, StatusResponse, Txn, TxnOp,
+    TxnOpResponse, TxnResponse,
 };
 use steward_proto::v1::KeysPreview;
 
@@ -25,6 +26,7 @@ const TXN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The limit for the response to a batched read. Batches are sized by the values in the backups, and the live values
 /// may be much larger. Beyond this limit, the keys are read one at a time.
 const MAX_ANSWER_BYTES: usize = 8 << 20;
+const PAGE_KEYS: i64 = 256;
 
 /// A connection to the running cluster through one member. Reads fail if the cluster ID changes.
 pub(super) struct LiveKeys<'a> {
@@ -125,7 +127,7 @@ impl<'a> LiveKeys<'a> {
                 return None;
             };
             range.kvs().first().map(|live| LiveKey {
-                has_stored_value: live.value() == entry.value,
+                is_as_stored: live.value() == entry.value() && live.lease() == entry.lease(),
                 has_lease: live.lease() != 0,
                 create_revision: live.create_revision(),
                 mod_revision: live.mod_revision(),
@@ -134,19 +136,73 @@ impl<'a> LiveKeys<'a> {
         Ok((found.collect(), revision))
     }
 
-    /// Writes all keys in one transaction, if each still has the modification revision that is paired with it.
-    /// Otherwise writes none, and returns false.
-    pub(super) async fn put_if_unchanged(&self, writes: &[(&Entry, i64)]) -> Result<bool, EtcdError> {
-        let (guards, puts): (Vec<_>, Vec<_>) = writes
+    /// The names of the keys with `prefix` in the next page of the cursor's range, and the cursor after that page.
+    pub(super) async fn list(
+        &self,
+        cursor: &Cursor,
+        prefix: &[u8],
+    ) -> Result<(Vec<Vec<u8>>, Option<Cursor>), EtcdError> {
+        // The range ends with the prefix at the latest, so that etcd doesn't count the keys of other tenants.
+        let end = [cursor.end(), Cursor::end_of(prefix)].into_iter().flatten().min();
+        let options = GetOptions::new()
+            .with_range(end.unwrap_or_else(|| vec![0]))
+            .with_keys_only()
+            .with_limit(PAGE_KEYS);
+        let txn = Txn::new().and_then([TxnOp::get(cursor.start.clone(), Some(options))]);
+        let answer = self.transact("list the keys", &txn, usize::MAX).await?;
+        let Some(TxnOpResponse::Get(page)) = answer.op_responses().pop() else {
+            return Ok((Vec::new(), None));
+        };
+        let keys: Vec<_> = page.kvs().iter().map(|live| live.key().to_vec()).collect();
+        let next = match keys.first().zip(keys.last()) {
+            Some((first, last)) if page.more() => Some(cursor.after_page(first, last, page.count())),
+            _ => cursor.after_range(page.count()),
+        };
+        Ok((keys, next))
+    }
+
+    /// Those of the batch's leases that last long enough for a key to be attached to them.
+    pub(super) async fn lasting_leases(&self, batch: &[Entry]) -> Result<BTreeSet<i64>, EtcdError> {
+        let leases: BTreeSet<_> = batch
             .iter()
-            .map(|(Entry { key, value, .. }, revision)| {
+            .map(Entry::lease)
+            .filter(|lease| *lease != 0)
+            .collect();
+        let mut lasting = BTreeSet::new();
+        for lease in leases {
+            let ask = |mut client: Client| async move {
+                call(
+                    "ask for a lease",
+                    CALL_TIMEOUT,
+                    client.lease_time_to_live(lease, None),
+                )
+                .await
+            };
+            lasting.extend((self.session.request(ask).await?.ttl() > 0).then_some(lease));
+        }
+        Ok(lasting)
+    }
+
+    /// Puts or deletes all keys in one transaction, if each still has the modification revision that is paired with it.
+    /// Otherwise writes none, and returns false.
+    pub(super) async fn write_if_unchanged(&self, writes: &[(&Entry, i64)]) -> Result<bool, EtcdError> {
+        let (guards, writes): (Vec<_>, Vec<_>) = writes
+            .iter()
+            .map(|(Entry { key, stored }, revision)| {
+                let write = match stored {
+                    Some(stored) => {
+                        let lease = PutOptions::new().with_lease(stored.lease);
+                        TxnOp::put(key.clone(), stored.value.clone(), Some(lease))
+                    }
+                    None => TxnOp::delete(key.clone(), None),
+                };
                 (
                     Compare::mod_revision(key.clone(), CompareOp::Equal, *revision),
-                    TxnOp::put(key.clone(), value.clone(), None),
+                    write,
                 )
             })
             .unzip();
-        let txn = Txn::new().when(guards).and_then(puts);
+        let txn = Txn::new().when(guards).and_then(writes);
         Ok(self
             .transact("write the keys", &txn, MAX_ANSWER_BYTES)
             .await?

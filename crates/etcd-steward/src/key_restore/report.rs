@@ -7,8 +7,9 @@ use sha2::{Digest as _, Sha256};
 use steward_proto::v1::{KeyGroup, KeysPreview, RestoreKeysResult};
 
 use super::{
+    cautions::{cautions, is_of_kubernetes},
     limits::database_bytes,
-    verdict::{Entry, Verdict},
+    verdict::{Entry, Mode, Verdict},
 };
 
 #[derive(Debug, Default)]
@@ -17,15 +18,17 @@ pub(super) struct Report {
     keys: i64,
     growth: u64,
     hasher: Sha256,
+    has_kubernetes_objects: bool,
 }
 
 impl Report {
-    /// Adds a key. Keys must be added in ascending order, because the digest depends on the order.
+    /// Adds a key. Those of the backups must be added in ascending order, because the digest depends on the order.
     pub(super) fn add(&mut self, entry: &Entry, verdict: Verdict) {
         let key = &entry.key;
         let group = match verdict {
             Verdict::Create | Verdict::Created => &mut self.result.created,
             Verdict::Overwrite { .. } | Verdict::Overwritten => &mut self.result.overwritten,
+            Verdict::Delete { .. } | Verdict::Deleted => &mut self.result.deleted,
             Verdict::Identical => &mut self.result.identical,
             Verdict::Different => &mut self.result.different,
             Verdict::Leased => &mut self.result.leased,
@@ -38,11 +41,22 @@ impl Report {
         }
         self.keys += 1;
         if verdict.expected_revision().is_some() {
-            self.growth += database_bytes(key.len() + entry.value.len());
+            self.growth += database_bytes(key.len() + entry.value().len());
         }
         // The digest covers the revision instead of the value. With a hash of the value, whoever can read the task
         // could guess a short secret.
-        hash(&mut self.hasher, key, entry.mod_revision);
+        if let Some(stored) = &entry.stored {
+            hash(&mut self.hasher, key, stored.mod_revision);
+            self.has_kubernetes_objects |= is_of_kubernetes(&stored.value);
+        }
+    }
+
+    /// Adds later keys that an earlier attempt has deleted. Their names aren't known any more.
+    pub(super) fn add_deleted(&mut self, count: i64) {
+        if count > 0 {
+            self.result.deleted.get_or_insert_default().count += count;
+            self.keys += count;
+        }
     }
 
     pub(super) fn keys(&self) -> i64 {
@@ -55,14 +69,24 @@ impl Report {
     }
 
     /// Ties a consent to these keys, and to the settings that they were shown with.
-    pub(super) fn digest(&self, prefix: &[u8], overwrite: bool) -> String {
+    pub(super) fn digest(&self, prefix: &[u8], mode: Mode) -> String {
         let mut hasher = self.hasher.clone();
-        hash(&mut hasher, prefix, overwrite.into());
+        hash(&mut hasher, prefix, mode as i64);
         hex::encode(hasher.finalize())
     }
 
-    pub(super) fn into_result(self, preview: KeysPreview, warnings: &[String]) -> RestoreKeysResult {
-        let warnings = warnings.iter().take(status::RestoreKeysResult::MAX_WARNINGS);
+    pub(super) fn into_result(
+        self,
+        preview: KeysPreview,
+        prefix: &[u8],
+        mode: Mode,
+        warnings: &[String],
+    ) -> RestoreKeysResult {
+        let cautions = cautions(prefix, mode, self.has_kubernetes_objects);
+        let warnings = cautions
+            .iter()
+            .chain(warnings)
+            .take(status::RestoreKeysResult::MAX_WARNINGS);
         RestoreKeysResult {
             preview: Some(preview),
             warnings: warnings

@@ -3,7 +3,7 @@
 use std::{io, ops::ControlFlow, sync::Arc};
 
 use etcd_backup::{
-    keys::{self, Keys, Query, Selection, Version},
+    keys::{self, Keys, Query, Selection},
     restore::{Backups, Refusal, RestorePoint},
 };
 use tokio::task::spawn_blocking;
@@ -54,21 +54,10 @@ impl Source {
         let mut batch = Vec::from_iter(self.next.take());
         let read = spawn_blocking(move || {
             let mut bytes: usize = batch.iter().map(Entry::request_bytes).sum();
-            while let Some((
-                key,
-                Version {
-                    value,
-                    mod_revision,
-                    lease,
-                    ..
-                },
-            )) = keys.next().transpose()?
-            {
+            while let Some((key, version)) = keys.next().transpose()? {
                 let entry = Entry {
                     key,
-                    value,
-                    mod_revision,
-                    had_lease: lease != 0,
+                    stored: Some(version),
                 };
                 bytes += entry.request_bytes();
                 if !batch.is_empty() && !limits.allow_batch(batch.len() + 1, bytes) {

@@ -13,7 +13,7 @@ use super::{Api, error::ApiError, recovery::restore_point};
 use crate::{
     backup::OfflineSnapshots,
     backup_handle::{BackupHandle, SnapshotMarks},
-    key_restore::{KeyRestore, Limits, Site},
+    key_restore::{KeyRestore, Limits, Mode, Site},
     maintenance::{MaintenanceError, Selection, Threshold},
     member::rewind,
     operations::{OperationFailure, OperationRequest},
@@ -169,7 +169,7 @@ impl Api {
             ),
             prefix: parse_key(&wanted.prefix),
             point: point.ok_or_else(|| invalid("point", "set snapshot, revision or time"))?,
-            overwrite: wanted.overwrite,
+            mode: Mode::of_flags(wanted.overwrite, wanted.exact),
             consent: wanted.consent.clone(),
             start_revision: wanted.start_revision,
         };
@@ -177,7 +177,7 @@ impl Api {
             type_: "RestoreKeys",
             parameters: format!(
                 "{:?}",
-                (&wanted.prefix, &wanted.point, wanted.overwrite, &wanted.consent)
+                (&wanted.prefix, &wanted.point, restore.mode, &wanted.consent)
             ),
             request_id: &wanted.request_id,
         };

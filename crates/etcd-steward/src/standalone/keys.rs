@@ -21,7 +21,7 @@ use self::report::{KeysReport, note};
 use super::{failed, reach};
 use crate::{
     etcd::target::Target,
-    key_restore::{KeyRestore, KeyRestoreError, Limits, Site},
+    key_restore::{KeyRestore, KeyRestoreError, Limits, Mode, Site},
     operations::ProgressReporter,
 };
 
@@ -48,6 +48,9 @@ pub struct Args {
     /// Also write keys that exist with another value.
     #[arg(long)]
     overwrite: bool,
+    /// Make the prefix exactly what it was: overwrite, and also delete the keys that came later.
+    #[arg(long)]
+    exact: bool,
     /// Only show what would be written.
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
@@ -103,27 +106,31 @@ async fn restore(args: &Args) -> Result<Exit, CliError> {
         ),
         prefix: parse_key(&args.prefix),
         point: args.at.clone().into(),
-        overwrite: args.overwrite,
+        mode: Mode::of_flags(args.overwrite, args.exact),
         consent: None,
         start_revision: 0,
     };
     let looked = attempt(&restore).await?;
-    let preview = KeysReport::new(&looked, false);
-    if args.dry_run || preview.writes() == 0 {
+    let preview = KeysReport::new(&looked, restore.mode, false);
+    if args.dry_run || preview.changes() == 0 {
         args.common.output.print(&preview)?;
         return Ok(Exit::Done);
     }
     preview.show_for_consent(&url);
     if !args.yes {
-        confirm(if preview.overwrites() { "overwrite" } else { "y" }).await?;
+        confirm(if preview.loses_values() { "overwrite" } else { "y" }).await?;
     }
-    if preview.overwrites() {
+    if args.exact || preview.loses_values() {
         wait_until_stored(&store, preview.cluster_revision).await?;
     }
     restore.consent = looked.preview;
-    args.common
-        .output
-        .print(&KeysReport::new(&attempt(&restore).await?, true))?;
+    let done = KeysReport::new(&attempt(&restore).await?, restore.mode, true);
+    args.common.output.print(&done)?;
+    if done.is_inexact() {
+        return Err(failed(
+            "clients have changed keys after the preview, so the prefix isn't what it was: stop them, and run the command again",
+        ));
+    }
     Ok(Exit::Done)
 }
 
@@ -173,7 +180,7 @@ async fn wait_until_stored(store: &Arc<SnapshotStore>, revision: i64) -> Result<
             )));
         }
         if !std::mem::replace(&mut is_announced, true) {
-            note("waiting until the backups have the values that will be overwritten");
+            note("waiting until the backups have the values that will be given up");
         }
         sleep(UNDO_POLL_INTERVAL).await;
     }

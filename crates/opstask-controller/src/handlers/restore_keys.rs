@@ -193,8 +193,15 @@ impl RestoreKeys {
             Continue(_) => return Err(preconditions::outdated(ERROR_CODE, &steward.pod)),
         };
         let result = progress.result.restore_keys.insert(with_report(saved, *done));
-        let summary = summary(result, config.consent.is_some());
+        let (summary, has_changes) = (
+            summary(result, config.consent.is_some()),
+            result.changed.count > 0,
+        );
         progress.message.clone_from(&summary);
+        if config.exact == Some(true) && config.consent.is_some() && has_changes {
+            let message = format!("{summary}. So the prefix isn't what it was");
+            return Err(TaskError::permanent(ERROR_CODE, "NewerDataFound", message));
+        }
         progress.complete(summary.clone());
         Ok(Execution::Done(if config.consent.is_some() {
             summary
@@ -214,13 +221,18 @@ fn capable_steward(
     etcd: &Etcd,
     progress: &TaskProgress,
 ) -> Result<Location, TaskError> {
+    let config = context.task.spec.config.restore_keys.as_ref();
+    let needed = match config.and_then(|config| config.exact) {
+        Some(true) => Capability::RestoreKeysExactly,
+        _ => Capability::RestoreKeys,
+    };
     let lacks = |steward: &Location| {
         let member = context
             .members
             .iter()
             .find(|member| member.name_any() == steward.pod);
         let status = member.and_then(|member| member.status.as_ref());
-        status.is_some_and(|status| status.lacks(Capability::RestoreKeys))
+        status.is_some_and(|status| status.lacks(needed))
     };
     let stewards = locator::by_rank(etcd, &context.members);
     let mut capable: Vec<_> = stewards.iter().filter(|steward| !lacks(steward)).collect();
@@ -240,6 +252,7 @@ fn request(task: &EtcdOpsTask, config: &RestoreKeysConfig, undo_revision: Option
         prefix: config.prefix.clone(),
         point: Some(point_request(&config.at)),
         overwrite: config.overwrite == Some(true),
+        exact: config.exact == Some(true),
         consent: config.consent.clone().map(|consent| proto::KeysPreview {
             cluster_id: consent.cluster_id,
             revision: consent.revision,
@@ -267,6 +280,7 @@ fn with_report(saved: RestoreKeysResult, report: proto::RestoreKeysResult) -> Re
         }),
         created: group(report.created),
         overwritten: group(report.overwritten),
+        deleted: group(report.deleted),
         identical: group(report.identical),
         different: group(report.different),
         leased: group(report.leased),
@@ -289,8 +303,12 @@ fn summary(result: &RestoreKeysResult, has_written: bool) -> String {
         .filter(|(group, _)| group.count > 0)
         .map(|(group, why)| format!("{} {why}", group.count))
         .collect();
+    let deleted = match result.deleted.count {
+        0 => String::new(),
+        count => format!(", and {} {count}", if has_written { "deleted" } else { "delete" }),
+    };
     format!(
-        "{} {} {} of revision {}{}{}",
+        "{} {} {} of revision {}{deleted}{}{}",
         if has_written { "wrote" } else { "would write" },
         result.written(),
         if result.written() == 1 { "key" } else { "keys" },

@@ -27,7 +27,8 @@ spec:
     expression: >-
       object.spec.config.?quorumLossRecovery.?source.hasValue() ? 'recovery' :
       object.spec.config.?rewind.?consent.hasValue() ? 'rewind' :
-      object.spec.config.?restoreKeys.?consent.hasValue() ? 'restore-keys' :
+      object.spec.config.?restoreKeys.?consent.hasValue() ?
+      (object.spec.config.restoreKeys.?exact.orValue(false) ? 'rewind' : 'restore-keys') :
       has(object.spec.config.onDemandMaintenance) ? 'maintenance' :
       object.spec.config.?onDemandSnapshot.?acceptFewerKeys.orValue(false) ? 'accept-fewer-keys' : ''
   validations:

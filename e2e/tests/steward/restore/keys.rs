@@ -1,5 +1,6 @@
 //! Keys come back from the backups into a running cluster. The tests call the steward, as the opstask-controller does.
 
+mod exact;
 mod interruptions;
 mod limits;
 

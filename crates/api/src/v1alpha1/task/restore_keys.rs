@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Writes the keys that a prefix had at a point in the backups into the running cluster, in many transactions. It deletes no
-/// key. Without `consent` the cluster isn't changed: the task only says what it would write.
+/// key, unless `exact` is set. Without `consent` the cluster isn't changed: the task only says what it would write.
 #[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -26,6 +26,9 @@ pub struct RestoreKeysConfig {
     pub at: RestorePoint,
     /// Also writes keys that exist with another value. Default: false, only missing keys are written.
     pub overwrite: Option<bool>,
+    /// Makes the prefix exactly what it was: overwrites, and also deletes the keys that came later. The task fails if a client
+    /// has written below the prefix since the preview.
+    pub exact: Option<bool>,
     /// A copy of `status.result.restoreKeys.preview` of an earlier task with the same settings. Keys that have changed since
     /// are left alone.
     pub consent: Option<KeysPreview>,
@@ -45,7 +48,7 @@ pub struct KeysPreview {
     /// The revision in the backups that the keys are taken from.
     #[schemars(range(min = 1))]
     pub source_revision: i64,
-    /// Hash of the prefix, of `overwrite`, and of the names and revisions of those keys. Values aren't part of it.
+    /// Hash of the prefix, of `overwrite` and `exact`, and of the names and revisions of those keys. Values aren't part of it.
     #[schemars(length(min = 1, max = 64))]
     pub digest: String,
 }
@@ -63,13 +66,17 @@ pub struct RestoreKeysResult {
     /// Keys that had another value, and would be written, or were.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub overwritten: KeyGroup,
+    /// With `exact`: keys that the prefix didn't have at the point, and that would be deleted, or were.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
+    pub deleted: KeyGroup,
     /// Keys that have the value of the backups already.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub identical: KeyGroup,
     /// Keys that are left alone with another value, because `overwrite` isn't set.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub different: KeyGroup,
-    /// Keys that are left alone, because they had a lease at the point, or have one now.
+    /// Keys that are left alone, because they had a lease at the point, or have one now. With `exact`, only those whose
+    /// lease of then has ended.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub leased: KeyGroup,
     /// Keys that are left alone, because a client has written or deleted them after the preview.

@@ -82,6 +82,7 @@ pub(super) fn operation(operation: &Operation) -> Value {
                 "created": count(&result.created), "overwritten": count(&result.overwritten),
                 "identical": count(&result.identical), "different": count(&result.different),
                 "leased": count(&result.leased), "changed": count(&result.changed),
+                "deleted": count(&result.deleted),
             })
         }
         None => Value::Null,

@@ -6,9 +6,13 @@ use etcd_backup::cli::{Report, escape_control};
 use serde::Serialize;
 use steward_proto::v1::{KeyGroup, RestoreKeysResult};
 
+use crate::key_restore::Mode;
+
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct KeysReport {
+    #[serde(skip)]
+    is_exact: bool,
     /// False for a preview.
     written: bool,
     /// The revision that the keys are taken from.
@@ -17,6 +21,7 @@ pub(super) struct KeysReport {
     pub(super) cluster_revision: i64,
     created: Group,
     overwritten: Group,
+    deleted: Group,
     different: Group,
     leased: Group,
     changed: Group,
@@ -32,18 +37,20 @@ struct Group {
 }
 
 impl KeysReport {
-    pub(super) fn new(result: &RestoreKeysResult, written: bool) -> Self {
+    pub(super) fn new(result: &RestoreKeysResult, mode: Mode, written: bool) -> Self {
         let group = |group: &Option<KeyGroup>| {
             let KeyGroup { count, names } = group.clone().unwrap_or_default();
             Group { count, names }
         };
         let preview = result.preview.clone().unwrap_or_default();
         Self {
+            is_exact: mode == Mode::Exact,
             written,
             source_revision: preview.source_revision,
             cluster_revision: preview.revision,
             created: group(&result.created),
             overwritten: group(&result.overwritten),
+            deleted: group(&result.deleted),
             different: group(&result.different),
             leased: group(&result.leased),
             changed: group(&result.changed),
@@ -52,22 +59,39 @@ impl KeysReport {
         }
     }
 
-    pub(super) fn writes(&self) -> i64 {
+    fn writes(&self) -> i64 {
         self.created.count + self.overwritten.count
     }
 
-    pub(super) fn overwrites(&self) -> bool {
-        self.overwritten.count > 0
+    pub(super) fn changes(&self) -> i64 {
+        self.writes() + self.deleted.count
+    }
+
+    pub(super) fn loses_values(&self) -> bool {
+        self.overwritten.count + self.deleted.count > 0
+    }
+
+    pub(super) fn is_inexact(&self) -> bool {
+        self.is_exact && self.changed.count > 0
+    }
+
+    /// Continues a sentence about the written keys, if some are deleted.
+    fn and_deleted(&self, verb: &str) -> String {
+        match self.deleted.count {
+            0 => String::new(),
+            count => format!(", and {verb} {count}"),
+        }
     }
 
     /// Prints the preview and its consequence to standard error.
     pub(super) fn show_for_consent(&self, url: &str) {
         let mut lines = self.preview();
         lines.push(format!(
-            "The running etcd at {url} gets {} of these keys as they were at revision {}. That isn't atomic: clients see them \
+            "The running etcd at {url} gets {} of these keys as they were at revision {}{}. That isn't atomic: clients see them \
              arrive one after another. Keys that change from now on are left alone.",
             self.writes(),
-            self.source_revision
+            self.source_revision,
+            self.and_deleted("loses")
         ));
         note(&lines.join("\n"));
     }
@@ -76,6 +100,7 @@ impl KeysReport {
         let mut lines = [
             self.created.lines("Missing, to be created"),
             self.overwritten.lines("With another value, to be overwritten"),
+            self.deleted.lines("Created later, to be deleted"),
             self.different
                 .lines("With another value, left alone without --overwrite"),
             self.left_alone(),
@@ -113,14 +138,17 @@ impl Report for KeysReport {
         };
         if self.written {
             lines.push(format!(
-                "wrote {} keys of revision {}",
+                "wrote {} keys of revision {}{}",
                 self.writes(),
-                self.source_revision
+                self.source_revision,
+                self.and_deleted("deleted")
             ));
-        } else if self.writes() == 0 {
+        } else if self.changes() == 0 {
             lines.push("There is nothing to write.".to_owned());
         }
-        if self.written && self.overwrites() {
+        if self.written && self.is_exact {
+            lines.push(format!("--exact --at rev:{} undoes this", self.cluster_revision));
+        } else if self.written && self.loses_values() {
             lines.push(format!(
                 "--overwrite --at rev:{} puts the overwritten values back",
                 self.cluster_revision
