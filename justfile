@@ -208,7 +208,7 @@ standalone: install
     e2e/standalone.sh
 
 # Installs, upgrades and rollbacks with Helm 3 and 4. Replaces the dev cluster
-[group("stages of test-long"), metadata("bin/*", "deploy/helm", "e2e/install.sh", "e2e/releases", "e2e/helm.sh")]
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "e2e/install.sh", "e2e/releases", "e2e/helm*.sh", "deploy/gitops")]
 helm:
     just down install
     e2e/helm.sh

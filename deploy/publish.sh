@@ -70,11 +70,6 @@ pin_chart() { # replaces the package of Druid's chart by one that names the publ
   helm package "$chart" --destination "$DIST" >/dev/null
 }
 
-install_yaml() {
-  printf 'apiVersion: v1\nkind: Namespace\nmetadata:\n  name: druid-system\n'
-  helm template druid "$DIST/druid-$VERSION.tgz" --namespace druid-system --include-crds --kube-version 1.33
-}
-
 krew_manifest() {
   local archive platform sum uri
   cat <<YAML
@@ -118,7 +113,7 @@ DRUID_ARCHITECTURES=${ARCHITECTURES[*]} deploy/release.sh "${2:-}" >/dev/null
 for image in "${IMAGES[@]}"; do publish_image "$image"; done
 
 pin_chart
-install_yaml >"$DIST/install.yaml"
+deploy/install-yaml.sh "$DIST/druid-$VERSION.tgz" >"$DIST/install.yaml"
 krew_manifest >"$DIST/krew.yaml"
 sed -i "s|image: druid/.*|image: $registry/etcd-steward:$VERSION@${digests[etcd-steward]}|; /imagePullPolicy: Never/d" "$DIST/etcd-steward-kubeadm.yaml"
 [[ ! ${COSIGN_KEY:-} ]] || cp "$work/cosign.pub" "$DIST"

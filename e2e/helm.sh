@@ -1,5 +1,5 @@
 #!/bin/bash
-# Check that Helm 3 and 4 install, upgrade and go back, and what becomes of the CRDs. It deletes Druid's CRDs, and so needs the dev
+# Check that Helm 3 and 4 install, upgrade and go back, what becomes of the CRDs, and the life of a cluster's release. It deletes Druid's CRDs, and so needs the dev
 # cluster alone, without Etcds. Druid must be installed, and is installed afterwards.
 #
 #   helm.sh [3|4]...    default: both
@@ -92,4 +92,5 @@ for major; do
 done
 uninstall
 e2e/install.sh >/dev/null
+e2e/helm-cluster.sh "$@"
 echo "helm.sh: ok"

@@ -63,6 +63,9 @@ pull_secret() { kubectl -n "$1" create secret docker-registry registry --from-fi
 
 remove_druid() {
   helm4 uninstall druid --namespace druid-system --ignore-not-found --wait >/dev/null
+  kubectl label crd,namespace -l druid.gardener.cloud/keep druid.gardener.cloud/keep- >/dev/null
+  kubectl get validatingadmissionpolicy,validatingadmissionpolicybinding druid-keep --ignore-not-found -o name |
+    xargs -r kubectl patch --type merge -p 'metadata: {finalizers: null}' >/dev/null
   kubectl delete --ignore-not-found -f install.yaml >/dev/null
 }
 

@@ -26,7 +26,7 @@ data:
         return {status = "Degraded", message = fault.description}
       end
     end
-    if status.observedGeneration ~= obj.metadata.generation then
+    if status.observedGeneration ~= obj.metadata.generation or (status.lastErrors or {})[1] then
       return {status = "Progressing", message = operation.description}
     end
     -- With "Suspended", later sync waves would wait until the Etcd wakes up.
@@ -56,4 +56,5 @@ data:
     local ready = ((obj.status or {}).conditions or {})[1] or {}
     local health = {AccessGranted = "Healthy", NoIssuer = "Degraded", NotOurs = "Degraded"}
     local is_current = ready.observedGeneration == obj.metadata.generation
-    return {status = is_current and health[ready.reason or ""] or "Progressing", message = ready.message}
+    local found = ready.status == "Inactive" and "Healthy" or health[ready.reason or ""]
+    return {status = is_current and found or "Progressing", message = ready.message}

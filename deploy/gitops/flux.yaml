@@ -16,7 +16,7 @@ spec:
         c.type + '=' + c.status in ['NoAlarms=False', 'ClusterIDMismatch=True'] &&
         c.reason != 'NotChecked' && c.observedGeneration == metadata.generation)
     current: >-
-      spec.replicas == 0
+      has(status.lastErrors) && size(status.lastErrors) > 0 ? false : spec.replicas == 0
         ? status.conditions.exists(c, c.type == 'Ready' && c.reason == 'NotChecked')
         : ['Ready', 'AllMembersReady', 'AllMembersUpdated'].all(name, status.conditions.exists(c,
             c.type == name && c.observedGeneration == metadata.generation &&
@@ -25,7 +25,7 @@ spec:
     kind: EtcdUser
     inProgress: "!has(status.conditions)"
     failed: status.conditions.exists(c, c.reason in ['NoIssuer', 'NotOurs'])
-    current: status.conditions.exists(c, c.type == 'Ready' && c.status == 'True')
+    current: status.conditions.exists(c, c.type == 'Ready' && c.status in ['True', 'Inactive'])
   - apiVersion: druid.gardener.cloud/v1alpha1
     kind: EtcdOpsTask
     inProgress: "!has(status.state)"

@@ -36,6 +36,24 @@
       lastErrors: [{code: CertificatePending}]
       conditions: *serving
   expect: [Progressing, InProgress]
+- name: serves, and waits for a renewed certificate
+  object:
+    kind: Etcd
+    spec: {replicas: 3}
+    status:
+      observedGeneration: 2
+      lastErrors: [{code: CertificatePending}]
+      conditions: *serving
+  expect: [Progressing, InProgress]
+- name: has rolled an edit back
+  object:
+    kind: Etcd
+    spec: {replicas: 3}
+    status:
+      observedGeneration: 2
+      lastErrors: [{code: RolloutBlocked}]
+      conditions: *serving
+  expect: [Degraded, Failed]
 - name: starts slowly
   object:
     kind: Etcd
@@ -127,7 +145,7 @@
     status:
       observedGeneration: 2
       conditions:
-      - {type: Ready, status: "False", reason: NotChecked, observedGeneration: 2}
+      - {type: Ready, status: Inactive, reason: NotChecked, observedGeneration: 2}
       - {type: NoAlarms, status: "False", reason: NotChecked, observedGeneration: 2}
   expect: [Healthy, Current]
 - name: wakes up
@@ -137,9 +155,12 @@
     status:
       observedGeneration: 2
       conditions:
-      - {type: Ready, status: "False", reason: NotChecked, observedGeneration: 2}
+      - {type: Ready, status: Inactive, reason: NotChecked, observedGeneration: 2}
   expect: [Progressing, InProgress]
 - {name: is new, object: {kind: Etcd, spec: {replicas: 3}, status: {}}, expect: [Progressing, InProgress]}
+- {name: is unreported, object: {kind: Etcd, spec: {replicas: 0}, status: {conditions: [{type: Ready, status: Unknown, reason: NotChecked}]}}, expect: [Progressing, InProgress]}
+- {name: is unreported, object: {kind: EtcdUser, status: {conditions: [{type: Ready, status: Unknown, reason: NotChecked}]}}, expect: [Progressing, InProgress]}
+- {name: hibernates, object: {kind: EtcdUser, status: {conditions: [{type: Ready, status: Inactive, reason: EtcdNotReady, observedGeneration: 2}]}}, expect: [Healthy, Current]}
 - {name: is new, object: {kind: EtcdUser, status: {}}, expect: [Progressing, InProgress]}
 - {name: waits, object: {kind: EtcdUser, status: {conditions: [{type: Ready, status: "False", reason: EtcdNotReady, observedGeneration: 2}]}}, expect: [Progressing, InProgress]}
 - {name: collides, object: {kind: EtcdUser, status: {conditions: [{type: Ready, status: "False", reason: NotOurs, observedGeneration: 2}]}}, expect: [Degraded, Failed]}

@@ -25,6 +25,12 @@ pub mod ready {
     pub const CLIENT_TLS_MISMATCH: &str = "ClientTLSMismatch";
 }
 
+/// `Reconciling` of an Etcd: it isn't yet what its spec asks for. Helm 4 and Flux wait while it is there. It is never False,
+/// and has the reason of the error or the condition that is in the way.
+pub mod reconciling {
+    pub const TYPE: &str = "Reconciling";
+}
+
 /// Codes in `lastErrors` of an Etcd for what keeps a member from serving. `Ready` may have them as its reason.
 pub mod member_fault {
     pub const POD_NOT_CREATED: &str = "PodNotCreated";
@@ -252,7 +258,7 @@ pub mod tls_ready {
 
 /// Reasons that several condition types of an Etcd share.
 pub mod shared {
-    /// Unknown or as before: the Etcd is scaled to zero.
+    /// The Etcd is scaled to zero, or no controller has reported on the object yet.
     pub const NOT_CHECKED: &str = "NotChecked";
     /// Unknown: this version can't decode the object. Tasks have this reason too.
     pub const UNDECODABLE: &str = "Undecodable";
@@ -404,11 +410,11 @@ pub mod member_summary {
 pub mod user_ready {
     pub const TYPE: &str = "Ready";
     pub const GRANTED: &str = "AccessGranted";
-    /// False: the Secret works, but so does any other way in.
+    /// The Secret works, but so does any other way in. Inactive if the spec asks for no authentication.
     pub const AUTHENTICATION_OFF: &str = "AuthenticationOff";
     /// False: there is no Etcd of that name, or it is being deleted.
     pub const ETCD_NOT_FOUND: &str = "EtcdNotFound";
-    /// False: the Etcd hibernates, has no quorum, or switches TLS.
+    /// False: the Etcd has no quorum, or switches TLS. Inactive: it hibernates.
     pub const ETCD_NOT_READY: &str = "EtcdNotReady";
     /// False: Druid can't sign a client certificate for this Etcd.
     pub const NO_ISSUER: &str = "NoIssuer";

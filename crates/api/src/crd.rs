@@ -4,15 +4,23 @@ pub mod foreign;
 mod stored;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceConversion, CustomResourceDefinition, CustomResourceDefinitionVersion, JSONSchemaProps,
-    JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
+    CustomResourceConversion, CustomResourceDefinition, CustomResourceDefinitionVersion, JSON,
+    JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 use kube::CustomResourceExt;
+use serde_json::json;
 
 use crate::{
-    labels::annotation::CRD_VERSION,
-    v1alpha1::{Etcd, EtcdCopyBackupsTask, EtcdMember, EtcdOpsTask, EtcdUser},
+    conditions::{ready, shared},
+    labels::{KEEP, annotation::CRD_VERSION},
+    v1alpha1::{Condition, ConditionStatus, Etcd, EtcdCopyBackupsTask, EtcdMember, EtcdOpsTask, EtcdUser},
 };
+
+/// Deleting a CRD deletes all its objects. These annotations keep Argo CD and Flux from that when Druid is removed.
+const NEVER_PRUNED: [(&str, &str); 2] = [
+    ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
+    ("kustomize.toolkit.fluxcd.io/prune", "disabled"),
+];
 
 /// Every kind's CRD, ready to be applied.
 pub fn all() -> Vec<CustomResourceDefinition> {
@@ -26,6 +34,8 @@ pub fn all() -> Vec<CustomResourceDefinition> {
     for crd in &mut crds {
         let annotations = crd.metadata.annotations.get_or_insert_default();
         annotations.insert(CRD_VERSION.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
+        annotations.extend(NEVER_PRUNED.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        crd.metadata.labels = Some([(KEEP.to_owned(), "true".to_owned())].into());
         // The API server's defaults, so that GitOps tools find the stored object equal.
         crd.spec.names.list_kind = Some(format!("{}List", crd.spec.names.kind));
         crd.spec.conversion = Some(CustomResourceConversion {
@@ -33,6 +43,9 @@ pub fn all() -> Vec<CustomResourceDefinition> {
             webhook: None,
         });
         let is_shared = foreign::SHARED_RESOURCES.contains(&crd.spec.names.plural.as_str());
+        let is_awaited = [Etcd::crd_name(), EtcdUser::crd_name()]
+            .map(Some)
+            .contains(&crd.metadata.name.as_deref());
         for schema in crd.spec.versions.iter_mut().filter_map(root) {
             if is_shared {
                 foreign::add_witness(schema);
@@ -47,10 +60,23 @@ pub fn all() -> Vec<CustomResourceDefinition> {
             {
                 visit(status, &drop_default);
                 foreign::add_scale_witness(status);
+                status.default = is_awaited.then(unreported_status);
             }
         }
     }
     crds
+}
+
+/// The status of an object before a controller has written one. Helm 4 and Flux take an object without any for ready.
+fn unreported_status() -> JSON {
+    let message = "no controller has reported on this object yet";
+    let ready = Condition::new(
+        ready::TYPE,
+        ConditionStatus::Unknown,
+        shared::NOT_CHECKED,
+        message,
+    );
+    JSON(json!({"conditions": [ready]}))
 }
 
 fn root(version: &mut CustomResourceDefinitionVersion) -> Option<&mut JSONSchemaProps> {

@@ -47,6 +47,9 @@ keys! {
     /// With `true`, the Etcd takes an update of Druid first, at once if it has no maintenance window. The others wait for it.
     UPDATE_FIRST = "druid.gardener.cloud/update-first",
         on "Etcd", by [User], for [EtcdController];
+    /// With `true`, the policy of `install.yaml` refuses to delete the object, because Etcds would go with it.
+    KEEP = "druid.gardener.cloud/keep",
+        on "CRDs, Druid's namespace", by [Chart], for [Chart];
     /// The members stop, or have stopped. No pod has this label, so a Service that selects it leads clients to no member.
     HIBERNATED = "druid.gardener.cloud/hibernated",
         on "selector of the client Service; under Gardener, the Service", by [EtcdController], for [EtcdController, Kubernetes];

@@ -155,6 +155,15 @@ pub(crate) fn object_name(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
+/// The name of a storage class, or a dash for none.
+pub(crate) fn storage_class(generator: &mut SchemaGenerator) -> Schema {
+    let mut schema = object_name(generator);
+    if let Some(rule) = schema.pointer_mut("/x-kubernetes-validations/0/rule") {
+        *rule = format!("self == '-' || {}", rule.as_str().unwrap_or_default()).into();
+    }
+    schema
+}
+
 /// References to the Secrets with which images are pulled.
 pub(crate) fn pull_secrets(generator: &mut SchemaGenerator) -> Schema {
     let mut name = object_name(generator);

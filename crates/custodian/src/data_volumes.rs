@@ -12,13 +12,13 @@
 //! `storageCapacity` is raised at 10:00. The claim of `main-0` grows at once, and that of `main-1` doesn't. The
 //! condition stays True and reports the resize. At 10:05 it becomes False, because the resize has stalled.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use api::{
     conditions::{data_volumes_ready as reason, member as member_condition},
     labels::annotation,
     quantity,
-    v1alpha1::{Condition, ConditionStatus, EtcdSpec},
+    v1alpha1::{Condition, ConditionStatus, EtcdSpec, EtcdStatus, VolumesSummary},
 };
 use jiff::Timestamp;
 use k8s_openapi::{
@@ -248,6 +248,42 @@ pub(crate) fn valid_until(cluster: &ObservedCluster, now: Timestamp) -> Option<T
     deadlines.filter(|deadline| *deadline > now).min()
 }
 
+/// `status.volumes`. It keeps its `previous` value during a hibernation, in which no claims are gathered.
+pub(crate) fn summary(cluster: &ObservedCluster, previous: &EtcdStatus) -> Option<VolumesSummary> {
+    if cluster.wanted_members() == 0 {
+        return previous.volumes.clone();
+    }
+    // A claim that lacks the Etcd's labels isn't in the cache, and may have data.
+    if previous.cluster_id.is_some() && cluster.members.iter().any(|member| member.claim.is_none()) {
+        return None;
+    }
+    let (mut classes, mut largest) = (BTreeSet::new(), 0);
+    for claim in cluster
+        .members
+        .iter()
+        .filter_map(|member| member.claim.as_deref())
+    {
+        let (spec, status) = (claim.spec.as_ref()?, claim.status.as_ref()?);
+        if status.phase.as_deref() == Some("Pending") {
+            continue;
+        }
+        let class = spec
+            .storage_class_name
+            .as_deref()
+            .filter(|class| !class.is_empty());
+        classes.insert(class.unwrap_or(EtcdSpec::NO_STORAGE_CLASS).to_owned());
+        let sizes = [&spec.resources.as_ref()?.requests, &status.capacity];
+        let sizes = sizes
+            .into_iter()
+            .filter_map(|sizes| size(sizes.as_ref()?.get("storage")?));
+        largest = largest.max(sizes.min()?);
+    }
+    Some(VolumesSummary {
+        storage_classes: classes.into_iter().collect(),
+        largest_size: i64::try_from(largest).ok()?,
+    })
+}
+
 /// How a claim differs from the spec. Claims outlive their Etcd, and the next one may have another spec.
 fn difference(claim: &PersistentVolumeClaim, wanted: &EtcdSpec) -> Option<(Finding, String)> {
     let actual = claim.spec.as_ref()?;
@@ -255,10 +291,7 @@ fn difference(claim: &PersistentVolumeClaim, wanted: &EtcdSpec) -> Option<(Findi
     let capacity = wanted.storage_capacity().ok()?;
     let difference = if size(requested)? == capacity {
         let class = actual.storage_class_name.as_deref().unwrap_or_default();
-        let wanted = wanted
-            .storage_class
-            .as_deref()
-            .filter(|wanted| !wanted.is_empty() && *wanted != class)?;
+        let wanted = wanted.claim_class().filter(|wanted| *wanted != class)?;
         format!("storage class {class:?} instead of {wanted:?}")
     } else {
         format!("{} instead of {}", requested.0, quantity::from_bytes(capacity).0)

@@ -20,6 +20,7 @@ mod member_conditions;
 pub mod metrics;
 mod origin;
 mod ready;
+mod reconciling;
 pub mod report;
 mod spread;
 pub mod transitions;

@@ -155,7 +155,7 @@ fn proof_due(etcd: &Etcd) -> Option<i64> {
 fn quorate(status: &EtcdStatus) -> Option<i64> {
     match find_condition(&status.conditions, ready::TYPE)?.status {
         ConditionStatus::True => Some(1),
-        ConditionStatus::False => Some(0),
+        ConditionStatus::False | ConditionStatus::Inactive => Some(0),
         _ => None,
     }
 }
@@ -170,11 +170,16 @@ fn encode_conditions<'a>(
     for etcd in etcds {
         let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
         for condition in etcd.status.iter().flat_map(|status| &status.conditions) {
+            // Alerts know three statuses, and tell a hibernation by its reason.
+            let status = match &condition.status {
+                ConditionStatus::Inactive => &ConditionStatus::False,
+                status => status,
+            };
             let labels = [
                 ("namespace", namespace.as_str()),
                 ("etcd", name.as_str()),
                 ("type", condition.type_.as_str()),
-                ("status", condition.status.as_str()),
+                ("status", status.as_str()),
                 ("reason", condition.reason.as_str()),
             ];
             ConstGauge::new(1_i64).encode(gauge.encode_family(&labels)?)?;

@@ -4,7 +4,7 @@
 //!
 //! - The report depends only on the observed objects, the previous status and the time. Whatever changes with time
 //!   alone must set `valid_until`, because no watch triggers a reconcile for it.
-//! - A hibernated Etcd has no members to check. `Ready` is False, the conditions on backups are still assessed, and the
+//! - A hibernated Etcd has no members to check. `Ready` is Inactive, the conditions on backups are still assessed, and the
 //!   other conditions on members and volumes keep their last status, with the reason `NotChecked`.
 //! - Once set, `clusterID` changes only when all members whose status is known agree on another ID.
 //!
@@ -31,11 +31,11 @@ use crate::{
     etcd_druid::replaced_images,
     health,
     member::{self, AssessedMember, Thresholds},
-    member_conditions, origin, spread,
+    member_conditions, origin, reconciling, spread,
 };
 
 /// The fields of the status that the custodian owns.
-pub const STATUS_FIELDS: [&str; 15] = [
+pub const STATUS_FIELDS: [&str; 16] = [
     "bootstrapWithExistingCluster",
     "clusterID",
     "conditions",
@@ -51,13 +51,21 @@ pub const STATUS_FIELDS: [&str; 15] = [
     "reason",
     "replicas",
     "version",
+    "volumes",
 ];
 
 /// Each entry is a condition, with the statuses in which it needs attention. The most urgent comes first, and the first
 /// entry that matches gives the Etcd's status its reason.
 const PRIORITIES: [(&str, &[ConditionStatus]); 16] = [
     (cluster_id_mismatch::TYPE, &[ConditionStatus::True]),
-    (ready::TYPE, &[ConditionStatus::False, ConditionStatus::Unknown]),
+    (
+        ready::TYPE,
+        &[
+            ConditionStatus::False,
+            ConditionStatus::Unknown,
+            ConditionStatus::Inactive,
+        ],
+    ),
     (no_alarms::TYPE, &[ConditionStatus::False]),
     (member_condition::DATA_CONSISTENT, &[ConditionStatus::False]),
     (backup_ready::TYPE, &[ConditionStatus::False]),
@@ -137,6 +145,7 @@ impl Report {
                 health::ready_members(cluster, &members),
                 cluster.wanted_members()
             )),
+            volumes: data_volumes::summary(cluster, previous),
             cluster_id,
             version: lowest_version(&members),
             last_backup_time: backup.covered_until,
@@ -190,6 +199,7 @@ fn conditions(
         .into_iter()
         .map(|condition| keep_while_hibernated(cluster, condition, previous));
     let mut conditions: Vec<_> = kept.chain(of_backups).collect();
+    conditions.extend(reconciling::assess(cluster, &conditions));
     conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
     conditions
 }
@@ -205,7 +215,12 @@ fn keep_while_hibernated(
     }
     if condition.type_ == ready::TYPE {
         let message = "the Etcd is scaled to zero, so no member serves";
-        return Condition::new(ready::TYPE, ConditionStatus::False, shared::NOT_CHECKED, message);
+        return Condition::new(
+            ready::TYPE,
+            ConditionStatus::Inactive,
+            shared::NOT_CHECKED,
+            message,
+        );
     }
     let before = find_condition(&previous.conditions, &condition.type_);
     Condition::new(

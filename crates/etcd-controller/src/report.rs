@@ -8,12 +8,12 @@ use std::{sync::Arc, time::Duration};
 
 use api::{
     capability::Capability,
-    conditions::all_members_updated,
+    conditions::{all_members_updated, ready},
     crd::foreign::scale_selector,
     etcd_version::MemberVersions,
     labels::annotation::OPERATION_RECONCILE,
     names::UPDATE_HALT,
-    v1alpha1::{Condition, Etcd, EtcdMember, LastOperation},
+    v1alpha1::{Condition, ConditionStatus, Etcd, EtcdMember, LastOperation},
 };
 use jiff::Timestamp;
 use k8s_openapi::{api::apps::v1::StatefulSet, apimachinery::pkg::apis::meta::v1::Time};
@@ -326,7 +326,12 @@ fn awaits_custodian(etcd: &Etcd) -> bool {
 fn may_conditions_mislead(ctx: StepContext<'_>, seen: &Observed<'_>, done: &Executed) -> bool {
     let set = ctx.caches.stateful_set(seen.etcd);
     let has_written = !done.changes.is_empty();
+    let wakes_up = seen
+        .etcd
+        .condition(ready::TYPE)
+        .is_some_and(|ready| ready.status == ConditionStatus::Inactive);
     done.has_joiners
+        || wakes_up
         || is_update_condition_stale(seen.etcd, has_written, set.as_deref(), &seen.formed_members)
 }
 

@@ -63,6 +63,8 @@ pub struct Policy {
     pub service_accounts: Patterns,
     /// Allows moves from and to etcd-druid, which apply a pod template that is recorded in the Etcd's namespace.
     pub takeovers: bool,
+    /// Allows EtcdUsers with `root`.
+    pub root_users: bool,
 }
 
 impl Default for Policy {
@@ -85,6 +87,7 @@ impl Default for Policy {
             service_types: Patterns::default(),
             service_accounts: Patterns::default(),
             takeovers: false,
+            root_users: false,
         }
     }
 }

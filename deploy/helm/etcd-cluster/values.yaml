@@ -12,7 +12,7 @@ replicas: 3
 quota: ""
 # Size of each member's volume. Twice the quota plus 512Mi leaves room for maintenance.
 storageCapacity: ""
-# Default: global.defaultStorageClass, or else global.storageClass.
+# Default: global.defaultStorageClass, or else global.storageClass. "-" asks for prepared volumes without a class.
 storageClass: ""
 # Requests and limits of etcd's container.
 resources: {}
@@ -48,7 +48,8 @@ users: {}
 #  app:
 #    permissions:
 #    - {prefix: /app/, access: ReadWrite}
-#    credentials: Password   # or Certificate
+#    root: true              # instead of permissions
+#    credentials: Password   # or Certificate, or Authority
 #    name: app               # instead of <name>-<key>
 
 # Any other fields of the Etcd's spec. They win over the values above.

@@ -1,11 +1,20 @@
 //! GitOps tools compare the chart's objects with the stored ones, and report each difference as drift.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, ensure};
-use e2e::installation::{CHART, ControlPlane};
+use api::v1alpha1::Etcd;
+use e2e::{
+    TestNamespace,
+    installation::{CHART, ControlPlane},
+    namespace::etcd,
+};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::{Api, ResourceExt as _};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::NamedTempFile;
+use testkit::{eventually::eventually, machine::execute, steps::expect_error};
+use tokio::time::sleep;
 
 /// Values that switch on all objects of Kubernetes' own kinds.
 const EVERYTHING: &str = "profile=restricted,protection.children=true,keepCRDs=true,monitoring.dashboards.enabled=true,\
@@ -65,6 +74,52 @@ async fn the_objects_are_stored_as_the_chart_has_them() -> Result<()> {
         );
     }
     Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver and helm"]
+async fn deleting_install_yaml_deletes_no_etcd_even_at_the_second_attempt() -> Result<()> {
+    let (plane, file) = (ControlPlane::start().await?, NamedTempFile::new()?);
+    std::fs::write(
+        &file,
+        execute(format!("{CHART}/../../install-yaml.sh"), &[CHART]).await?,
+    )?;
+    let of_file = async |verb: &str| {
+        plane
+            .kubectl(&format!("{verb} -f {}", file.path().display()))
+            .await
+    };
+    of_file("apply").await?;
+    // The namespace of Druid is a part of the file.
+    let ns = TestNamespace::create(&plane.api.client().await?, "druid-system").await?;
+    ns.apply::<Etcd>(&etcd("t1", 1, &json!({}))).await?;
+    let dry_run = "delete crd etcds.druid.gardener.cloud --dry-run=server";
+    eventually(async || expect_error(plane.kubectl(dry_run).await, "it stays when Druid is removed")).await?;
+    for _ in 0..2 {
+        expect_error(
+            of_file("delete --ignore-not-found").await,
+            "it stays when Druid is removed",
+        )?;
+        // The API server reads its policies again each second.
+        sleep(Duration::from_secs(3)).await;
+        ensure!(
+            ns.api::<Etcd>()
+                .get("t1")
+                .await?
+                .metadata
+                .deletion_timestamp
+                .is_none()
+        );
+        ensure!(
+            plane.kubectl("get deployments -A -o name").await?.is_empty(),
+            "Druid wasn't removed"
+        );
+    }
+    of_file("apply").await?;
+    plane
+        .kubectl("label crd etcds.druid.gardener.cloud druid.gardener.cloud/keep-")
+        .await?;
+    plane.kubectl(dry_run).await.map(drop)
 }
 
 /// Only a pod could run the hook: `e2e/helm.sh` does that, with Helm 3 and 4.

@@ -136,6 +136,52 @@ async fn kubectl_warns_of_edits_that_end_backups_or_replace_volumes() -> Result<
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver and helm"]
+async fn an_edit_that_the_volumes_fit_already_is_neither_refused_nor_warned_of() -> Result<()> {
+    let (plane, _ns) = start("profile=default").await?;
+    let refused = Some("denied request");
+    for (classes, size, spec, answer) in [
+        (json!(["slow"]), 1 << 30, json!({"storageClass": "fast"}), refused),
+        (
+            json!(["fast", "slow"]),
+            1 << 30,
+            json!({"storageClass": "slow"}),
+            refused,
+        ),
+        (json!(["slow"]), 1 << 30, json!({"storageClass": "-"}), refused),
+        (
+            json!(["slow"]),
+            1 << 30,
+            json!({"storageCapacity": "900Mi"}),
+            refused,
+        ),
+        (
+            json!(["slow"]),
+            1 << 30,
+            json!({"storageClass": "slow", "storageCapacity": "1Gi"}),
+            None,
+        ),
+        (json!(["-"]), 1 << 30, json!({"storageClass": "-"}), None),
+        // No claim has got a volume, as after an installation with a wrong class.
+        (
+            json!([]),
+            0,
+            json!({"storageClass": "fast", "storageCapacity": "900Mi"}),
+            None,
+        ),
+    ] {
+        let status = json!({"status": {"volumes": {"storageClasses": classes, "largestSize": size}}});
+        plane
+            .kubectl(&format!(
+                "-n team patch etcd bare --subresource=status --type=merge -p {status}"
+            ))
+            .await?;
+        expect(&plane, AS_TOOL, "bare", &json!({"spec": spec}), answer).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver and helm"]
 async fn a_tool_needs_consent_to_replace_volumes() -> Result<()> {
     let (plane, _ns) = start("profile=default").await?;
     let is_refused = async |flags: &str, patch: &Value, expected: bool| {

@@ -31,7 +31,7 @@ async fn start_etcd(ns: &TestNamespace, member: Value) -> Result<()> {
         .await?;
     let ready = json!({"type": "Ready", "status": "True", "reason": "Quorate", "message": ""});
     let status = json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "status": {"conditions": [ready]}});
-    let (params, etcds) = (PatchParams::apply("custodian"), ns.api::<Etcd>());
+    let (params, etcds) = (PatchParams::apply("custodian").force(), ns.api::<Etcd>());
     etcds.patch_status("t1", &params, &Patch::Apply(status)).await?;
     ns.wait_until("t1", "be observed", observed).await.map(drop)
 }
@@ -77,6 +77,24 @@ async fn each_user_gets_its_own_secret_and_no_other() -> Result<()> {
         ns.wait_for_user("app", "AccessGranted").await?;
         let second = secrets.get("app-etcd-user").await?;
         ensure!(value(&second, "password").context("a password")? != value(&app, "password").context("a password")?);
+        controller.stop().await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_root_user_names_a_steward_that_would_ignore_the_role() -> Result<()> {
+    run(&[], async |ns| {
+        let controller = Controller::start(&ns);
+        let member = json!({"clusterID": "c1", "clientTLSEnabled": true, "capabilities": ["ManageUsers"]});
+        start_etcd(&ns, member).await?;
+        let mut root = user("admin", "Password");
+        root["spec"] = json!({"etcdName": "t1", "root": true});
+        ns.apply::<EtcdUser>(&root).await?;
+        ns.apply::<EtcdUser>(&user("app", "Password")).await?;
+        ns.wait_for_user("admin", "StewardOutdated").await?;
+        ns.wait_for_user("app", "AccessGranted").await?;
         controller.stop().await
     })
     .await

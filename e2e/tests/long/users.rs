@@ -1,6 +1,8 @@
 //! Real applications use one Etcd, each with nothing but the Secret of its EtcdUser.
 
 mod patroni;
+mod recipes;
+mod tenant_rewind;
 
 use std::{
     collections::BTreeMap,

@@ -45,6 +45,7 @@ async fn wait_for_steward(rig: &Rig, password: &str) -> anyhow::Result<Client> {
 
 fn user(name: &str, password: &str, prefix: &str, access: Access) -> User {
     User {
+        root: false,
         name: name.to_owned(),
         password: password.to_owned(),
         permissions: vec![Permission {

@@ -18,6 +18,9 @@ open_enum! {
         False,
         /// It isn't known whether the condition holds.
         Unknown,
+        /// Only of `Ready`: it doesn't hold, because the spec doesn't ask for that. Unlike with the other two, Helm and
+        /// Flux don't wait for it to become `True`.
+        Inactive,
     }
 }
 
@@ -30,7 +33,7 @@ pub struct Condition {
     #[serde(rename = "type")]
     #[schemars(length(min = 1, max = 316))]
     pub type_: String,
-    /// `True`, `False` or `Unknown`.
+    /// Whether the condition holds.
     pub status: ConditionStatus,
     /// The generation of the object that the condition was determined for.
     pub observed_generation: Option<i64>,

@@ -50,6 +50,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 pub use status::{
     CrossVersionObjectReference, EtcdMemberRef, EtcdMemberSummary, EtcdStatus, MemberStatus, Retained,
+    VolumesSummary,
 };
 pub use tasks::{
     AutomaticDefragmentation, KnownRevision, MAX_TASK_INTENTS, Recovery, RecoveryPhase, TaskIntent,
@@ -61,7 +62,7 @@ pub use tls::{
 
 use crate::{
     open_enum::open_enum,
-    schema::{annotations, embedded, labels, object_name, pull_secrets, quantity, volumes},
+    schema::{annotations, embedded, labels, object_name, pull_secrets, quantity, storage_class, volumes},
     tolerant::null_as_default,
 };
 
@@ -241,9 +242,10 @@ pub struct EtcdSpec {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "pull_secrets")]
     pub image_pull_secrets: Vec<LocalObjectReference>,
-    /// Storage class of the volumes. Default: the cluster's. With another class, the members get new volumes one after the
-    /// other, and the old claims are deleted. Removing the field leaves the volumes as they are.
-    #[schemars(schema_with = "object_name")]
+    /// Storage class of the volumes. Default: the cluster's. `-` asks for prepared volumes without a class. With another
+    /// class, the members get new volumes one after the other, and the old claims are deleted. Removing the field leaves the
+    /// volumes as they are.
+    #[schemars(schema_with = "storage_class")]
     #[serde(default)]
     pub storage_class: Option<String>,
     /// Size of each member's volume. Default: 16Gi. At least `etcd.quota`. Twice that plus 512Mi leaves room for etcd's

@@ -35,6 +35,12 @@ pub const USER_SUFFIX: &str = ".etcduser";
     printcolumn(name = "User", type_ = "string", json_path = ".status.username", priority = 1)
 )]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("(has(self.root) && self.root) != (has(self.permissions) && size(self.permissions) > 0)")
+    .field_path(".permissions")
+    .message("list at least one permission, or set root instead"))]
+#[x_kube(validation = Rule::new("!has(self.credentials) || self.credentials != 'Authority' || (has(self.root) && self.root)")
+    .field_path(".credentials")
+    .message("Authority needs root: whoever has the key of the CA can be any user"))]
 pub struct EtcdUserSpec {
     /// Name of the Etcd, in the same namespace. Can't be changed.
     #[schemars(length(min = 1, max = 253))]
@@ -44,11 +50,17 @@ pub struct EtcdUserSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<UserCredentials>,
     /// The keys that the user may use.
+    // The default lets earlier releases decode a user without this field.
+    #[serde(default)]
     #[schemars(
-        length(min = 1, max = 32),
+        length(max = 32),
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["prefix"])
     )]
     pub permissions: Vec<PrefixPermission>,
+    /// Gives the user etcd's role `root`, in place of `permissions`. It may then use all keys, compact the history, and change
+    /// users and members. The restricted profile refuses this without `policy.rootUsers`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root: Option<bool>,
 }
 
 open_enum! {
@@ -59,18 +71,25 @@ open_enum! {
         /// With a client certificate alone, as kube-apiserver does. Only by gRPC, and needs `managed` or `issuerRef` in
         /// `spec.etcd.clientUrlTls` of the Etcd.
         Certificate,
+        /// Like `Certificate`, for an application that issues certificates to users of its own, as Kamaji does. The Secret
+        /// also has the clients' CA in `authority.crt`, and its key in `authority.key`. Needs `root`, and `managed`.
+        Authority,
     }
 }
 
 /// Access to all keys that begin with a prefix.
 #[derive(Clone, Debug, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
+#[x_kube(validation = Rule::new("self.prefix.matches('[-/:._]$') || (has(self.partial) && self.partial)")
+    .field_path(".prefix")
+    .message("must end with a slash or one of : . _ -, and needs no wildcard: /app would also cover the keys of /apple. If you \
+              want that, add partial: true"))]
 pub struct PrefixPermission {
-    /// The beginning of the keys, like `/apisix/`. It ends with one of `/:._-`.
-    #[schemars(length(max = 256))]
-    #[x_kube(validation = Rule::new("self.matches('[-/:._]$')").message(
-        "must end with a slash or one of : . _ -, and needs no wildcard: /app would also cover the keys of /apple"
-    ))]
+    /// The beginning of the keys, like `/app/`. It ends with one of `/:._-`, unless `partial` is set.
+    #[schemars(length(min = 1, max = 256))]
     pub prefix: String,
+    /// Allows a prefix that ends within a name, like `/apisix`. That also covers the keys of `/apisix-staging`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partial: Option<bool>,
     /// What the user may do with them.
     pub access: KeyAccess,
 }
@@ -108,7 +127,14 @@ pub struct EtcdUserStatus {
 
 impl EtcdUser {
     pub fn has_password(&self) -> bool {
-        self.spec.credentials != Some(UserCredentials::Certificate)
+        !matches!(
+            self.spec.credentials,
+            Some(UserCredentials::Certificate | UserCredentials::Authority)
+        )
+    }
+
+    pub fn is_root(&self) -> bool {
+        self.spec.root == Some(true)
     }
 
     /// The name in etcd. etcd can't revoke a certificate, so that name has a part of the UID: the certificate is worthless

@@ -20,6 +20,7 @@ pub(super) mod account;
 pub(super) mod certificates;
 pub(super) mod class;
 pub(super) mod pod;
+mod pull;
 pub(super) mod removal;
 pub(super) mod store;
 

@@ -58,10 +58,16 @@ sections:
     meaning: Because of old heartbeats, it isn't known whether a majority serves.
     next: Check the stewards and the API server. etcd itself may be healthy.
   - reasons: [NotChecked]
-    with: "False"
+    with: Inactive
     passing: always
-    meaning: The Etcd hibernates. Its other conditions keep their status, and have this reason too. Those on backups do so only while the store and the keys stay the same.
-    next: To start the cluster, run `druidctl wake NAME`.
+    meaning: The Etcd hibernates. Its other conditions keep their status, and have this reason too. Those on backups do so only while the store and the keys stay the same. With the status Unknown, no controller has reported on a new Etcd or EtcdUser yet.
+    next: To start a hibernated cluster, run `druidctl wake NAME`.
+
+- title: Reconciling
+  subject: Etcd
+  conditions: [Reconciling]
+  about: "Helm 4 and Flux wait while an Etcd has this condition, which is never False. It is there until the newest spec is carried out, all members serve with it, and there is no error, alarm or second cluster ID. It repeats the reason of the error or the condition that is in the way."
+  entries: []
 
 - title: AllMembersReady
   subject: Etcd
@@ -1124,16 +1130,16 @@ sections:
     with: "True"
     meaning: The Secret is written, etcd has the user and its role, and authentication is on.
   - reasons: [AuthenticationOff]
-    with: "False"
-    meaning: The Secret works, but etcd checks no permissions.
+    with: "False or Inactive"
+    meaning: The Secret works, but etcd checks no permissions. The status is Inactive unless the Etcd's spec asks for authentication.
     next: "[Switch authentication on](../usage/applications.md#switch-authentication-on)."
   - reasons: [EtcdNotFound]
     with: "False"
     meaning: The namespace has no Etcd of that name, or it is being deleted.
     next: Create the Etcd, or an EtcdUser with the right `spec.etcdName`.
   - reasons: [EtcdNotReady]
-    with: "False"
-    meaning: The Etcd hibernates, has no quorum, or its members are changing their certificates.
+    with: "False or Inactive"
+    meaning: The Etcd has no quorum, or its members are changing their certificates. The status is Inactive while it hibernates.
     next: If it lasts, see `druidctl status NAME`.
   - reasons: [NoIssuer]
     with: "False"

@@ -10,6 +10,10 @@ fn markdown(name: &str, page: &Page) -> String {
     );
     for section in &page.sections {
         writeln!(text, "\n## {}\n\n{}\n", section.title, section.about.0).unwrap();
+        if section.entries.is_empty() {
+            text.pop();
+            continue;
+        }
         text.push_str("| reason | meaning | what to do |\n|---|---|---|\n");
         for entry in &section.entries {
             let reasons = entry.reasons.join("`, `");

@@ -81,9 +81,10 @@ pub(super) fn of_users(etcd: &Etcd, users: &[EtcdUser]) -> Vec<Problem> {
             .status
             .as_ref()
             .and_then(|status| find_condition(&status.conditions, user_ready::TYPE));
-        if let Some(ready) =
-            ready.filter(|ready| !ready.is_true() && ready.reason != user_ready::ETCD_NOT_READY)
-        {
+        if let Some(ready) = ready.filter(|ready| {
+            !ready.is_true()
+                && ![user_ready::ETCD_NOT_READY, shared::NOT_CHECKED].contains(&ready.reason.as_str())
+        }) {
             by_reason
                 .entry(&ready.reason)
                 .or_default()
@@ -302,7 +303,11 @@ pub(super) fn warnings(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
             "Suspended",
             "changes of the spec aren't carried out",
         ));
-    } else if etcd.status.is_none() {
+    } else if etcd
+        .status
+        .iter()
+        .all(|status| status.last_operation.is_none() && status.replicas.is_none())
+    {
         warnings.push(Problem::of_spec(
             etcd,
             "NoStatus",

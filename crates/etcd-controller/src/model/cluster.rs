@@ -435,7 +435,7 @@ pub struct Storage {
 impl Storage {
     pub(crate) fn wanted_by(spec: &EtcdSpec) -> Result<Self, InvalidQuantity> {
         Ok(Self {
-            class: spec.storage_class.clone().filter(|class| !class.is_empty()),
+            class: spec.claim_class().map(str::to_owned),
             capacity: spec.storage_capacity()?,
         })
     }

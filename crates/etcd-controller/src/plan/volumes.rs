@@ -108,9 +108,13 @@ impl ComparedClaim<'_> {
     /// Whether the claim has another class than the spec names. False if the spec names none: any class may be the
     /// default.
     fn has_other_class(self) -> bool {
-        let requested = requested_storage(self.claim);
-        self.volume.storage.class.is_some()
-            && requested.is_some_and(|requested| requested.class != self.volume.storage.class)
+        let compared = self
+            .volume
+            .storage
+            .class
+            .as_ref()
+            .zip(requested_storage(self.claim));
+        compared.is_some_and(|(wanted, requested)| requested.class.unwrap_or_default() != *wanted)
     }
 
     /// What to do with the claim, short of replacing its volume.

@@ -29,7 +29,7 @@ use std::{
 use api::{
     Namespaced,
     capability::Capability,
-    conditions::user_ready,
+    conditions::{policy_met, user_ready},
     labels::class_of,
     names,
     v1alpha1::{Etcd, EtcdMember, EtcdUser, KeyAccess},
@@ -49,6 +49,7 @@ use operator::{
     Context, RequestError,
     apply::hash,
     cache::{everything, watch_filtered},
+    policy::Refusal,
     reconcile::{self, Guarded, Reconciler},
     request_error,
 };
@@ -71,6 +72,7 @@ use crate::{
         requests::beside,
     },
     side_controllers::{EtcdRef, Queue, Wakeups, reference},
+    validate::policy::check_user,
 };
 
 /// Has the users of an Etcd reconciled.
@@ -286,8 +288,16 @@ impl UsersOfEtcd {
         }
         let mut secrets = Secrets::read(context, &self.caches.secret_versions, etcd, members).await;
         let mut written = Vec::new();
-        for user in &users {
-            written.push(secrets.apply_for_user(user).await);
+        let verdicts: Vec<_> = users.iter().map(|user| check_user(context, etcd, user)).collect();
+        for (user, verdict) in users.iter().zip(&verdicts) {
+            let secret = secrets.apply_for_user(user, verdict.is_ok()).await;
+            if let Ok(Some(violations)) = verdict {
+                let events = &context.events;
+                events
+                    .warning(user, "ApplyUsers", policy_met::WOULD_REFUSE, violations.warning())
+                    .await;
+            }
+            written.push(secret);
         }
         let gateway = secrets.apply_for_gateway().await;
         Box::pin(tripwire::set(context, &self.caches, etcd, secrets.references())).await;
@@ -297,7 +307,8 @@ impl UsersOfEtcd {
             users: users
                 .iter()
                 .zip(passwords)
-                .map(|(user, password)| wanted(user, password))
+                .zip(&verdicts)
+                .map(|((user, password), verdict)| wanted(user, password, verdict.is_ok()))
                 .collect(),
         };
         let applied = if has_users {
@@ -306,7 +317,7 @@ impl UsersOfEtcd {
             Ok(ApplyUsersResponse::default())
         };
         let mut faults = Vec::new();
-        for (user, written) in users.iter().zip(&written) {
+        for ((user, written), verdict) in users.iter().zip(&written).zip(verdicts) {
             // The steward's fault comes first: one that is too old may not report what the Secret waits for.
             let access = applied
                 .as_ref()
@@ -314,9 +325,11 @@ impl UsersOfEtcd {
             let deferred = access.ok().and_then(|applied| deferral(user, applied));
             let access = access.map(|applied| status::Access {
                 is_enforced: applied.authentication_enabled,
+                is_meant_to_be_enforced: etcd.spec.etcd.authentication == Some(true),
                 needs_certificate: secrets.lack_certificates(),
             });
-            let access = deferred.as_ref().map_or(access, Err);
+            let withheld = withheld_root(user, verdict.err(), members);
+            let access = withheld.as_ref().or(deferred.as_ref()).map_or(access, Err);
             faults.extend(report(context, user, access).await.err());
             faults.extend(deferred);
         }
@@ -377,6 +390,21 @@ impl UsersOfEtcd {
     }
 }
 
+/// Why a user doesn't get the role `root` that its EtcdUser asks for.
+fn withheld_root(user: &EtcdUser, refusal: Option<Refusal>, members: &[Arc<EtcdMember>]) -> Option<Fault> {
+    if let Some(refusal) = refusal {
+        return Some(Fault::new(policy_met::REFUSED, refusal.to_string()));
+    }
+    let outdated = Capability::GrantRoot
+        .lacked_by(members)
+        .filter(|_| user.is_root())?;
+    let cause = format!(
+        "the steward of {} is too old for spec.root: remove spec.backup.image, or have the pods updated",
+        outdated.name_any()
+    );
+    Some(Fault::new("StewardOutdated", cause))
+}
+
 /// Why a user isn't as its EtcdUser says while another Etcd shares the cluster.
 fn deferral(user: &EtcdUser, applied: &ApplyUsersResponse) -> Option<Fault> {
     let name = user.username();
@@ -400,7 +428,12 @@ fn inputs(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> String {
     let statuses = members.iter().filter_map(|member| member.status.as_ref());
     let reports = statuses.map(|status| {
         let certificates = (&status.observed_tls_hash, &status.observed_certificates_hash);
-        (&status.cluster_id, &status.observed_users_hash, certificates)
+        (
+            &status.cluster_id,
+            &status.observed_users_hash,
+            certificates,
+            &status.capabilities,
+        )
     });
     let reports: BTreeSet<_> = reports.collect();
     let meta = etcd.meta();
@@ -419,7 +452,8 @@ fn unavailable(etcd: &Etcd) -> Option<Fault> {
     let (reason, state) = if etcd.meta().deletion_timestamp.is_some() {
         (user_ready::ETCD_NOT_FOUND, "is being deleted")
     } else if etcd.spec.replicas == 0 {
-        (user_ready::ETCD_NOT_READY, "hibernates")
+        let cause = format!("Etcd {} hibernates", etcd.name_any());
+        return Some(Fault::intended(user_ready::ETCD_NOT_READY, cause));
     } else if etcd.is_of_etcd_druid() {
         (user_ready::ETCD_NOT_READY, "is run by etcd-druid")
     } else if !serves {
@@ -430,7 +464,8 @@ fn unavailable(etcd: &Etcd) -> Option<Fault> {
     Some(Fault::new(reason, format!("Etcd {} {state}", etcd.name_any())))
 }
 
-fn wanted(user: &EtcdUser, password: Option<String>) -> User {
+/// `is_allowed` says whether the policy allows the user.
+fn wanted(user: &EtcdUser, password: Option<String>, is_allowed: bool) -> User {
     let permissions = user.spec.permissions.iter().filter_map(|permission| {
         let access = match permission.access {
             KeyAccess::Read => Access::Read,
@@ -447,6 +482,7 @@ fn wanted(user: &EtcdUser, password: Option<String>) -> User {
         name: user.username(),
         password: password.unwrap_or_default(),
         permissions: permissions.collect(),
+        root: user.is_root() && is_allowed,
     }
 }
 

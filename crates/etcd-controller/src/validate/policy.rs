@@ -8,7 +8,7 @@ use api::{
     conditions::policy_met,
     steward::path::ETCD_TLS,
     takeover::OPERATOR_LABEL,
-    v1alpha1::{Condition, ConditionStatus, Etcd, EtcdConfig, EtcdSpec},
+    v1alpha1::{Condition, ConditionStatus, Etcd, EtcdConfig, EtcdSpec, EtcdUser},
 };
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
@@ -17,7 +17,7 @@ use k8s_openapi::api::{
 use operator::{
     Context,
     additions::Additions,
-    policy::{Refusal, Review},
+    policy::{Refusal, Review, Violations},
 };
 use service::clock;
 
@@ -52,6 +52,19 @@ pub(crate) fn allows_certificates(context: &Context, etcd: &Etcd) -> bool {
     let mut review = new_review(context, etcd);
     hosts::review_certificates(&mut review, etcd, &context.platform.cluster_domain);
     review.verdict().is_ok()
+}
+
+/// Fails if the profile refuses a user of the Etcd. Returns the violations that it only reports.
+pub(crate) fn check_user(
+    context: &Context,
+    etcd: &Etcd,
+    user: &EtcdUser,
+) -> Result<Option<Violations>, Refusal> {
+    let mut review = new_review(context, etcd);
+    if user.is_root() && !context.policy.root_users {
+        review.refuse("spec.root", "the role root needs policy.rootUsers");
+    }
+    review.verdict()
 }
 
 /// The condition `PolicyMet`; `None` unless the Etcd violates the profile, or has the condition already. `error` is the
@@ -145,8 +158,7 @@ fn review_pods(review: &mut Review<'_>, spec: &EtcdSpec, defaults: &Images) {
     if let Some(image) = spec.steward_image().filter(|image| *image != defaults.steward) {
         review.image("spec.backup.image", image);
     }
-    let of_data = spec.storage_class.as_deref().filter(|class| !class.is_empty());
-    review.storage_class("spec.storageClass", of_data);
+    review.storage_class("spec.storageClass", spec.claim_class());
     if let Some(scratch) = &spec.backup.scratch_volume {
         review.storage_class("spec.backup.scratchVolume", scratch.storage_class.as_deref());
     }

@@ -66,8 +66,8 @@ pub(super) fn removals<'a>(accounts: &'a Accounts, wanted: &[proto::User]) -> Ve
     users.chain(roles.map(Change::DeleteRole)).collect()
 }
 
-/// The changes after which the user of an EtcdUser exists, and has only the role of the same name, with exactly the
-/// wanted permissions.
+/// The changes after which the user of an EtcdUser exists, and has the role of the same name, with exactly the
+/// wanted permissions. Its only other role may be `root`.
 pub(super) fn of_user<'a>(
     accounts: &'a Accounts,
     user: &'a proto::User,
@@ -79,7 +79,9 @@ pub(super) fn of_user<'a>(
         .get(name)
         .into_iter()
         .flat_map(|stored| &stored.roles);
-    let others = roles.filter(|role| *role != name);
+    let others = roles
+        .clone()
+        .filter(|role| *role != name && !(user.root && *role == ROOT));
     let mut changes: Vec<_> = others.map(|role| Change::RevokeRole(name, role)).collect();
     let role = accounts.roles.get(name);
     changes.extend(role.is_none().then_some(Change::AddRole(name)));
@@ -94,6 +96,9 @@ pub(super) fn of_user<'a>(
     let missing = wanted.iter().filter(|one| !stored.contains(one));
     changes.extend(missing.map(|one| Change::Permit(name, one.clone())));
     changes.extend(with_role(accounts, name, password, name));
+    let stays_root =
+        roles.into_iter().any(|role| role == ROOT) && !changes.contains(&Change::DeleteUser(name));
+    changes.extend((user.root && !stays_root).then_some(Change::GrantRole(name, ROOT)));
     changes
 }
 
@@ -220,6 +225,7 @@ mod tests {
             name: APP.to_owned(),
             password: String::new(),
             permissions: permissions.iter().map(permission).collect(),
+            root: false,
         }
     }
 
@@ -273,6 +279,27 @@ mod tests {
             [Change::DeleteUser(APP), Change::AddUser(APP, password)]
         );
         assert!(!format!("{changes:?}").contains("secret"));
+    }
+
+    #[test]
+    fn a_root_user_gets_that_role_once_and_again_if_it_is_made_anew() {
+        let wanted = proto::User {
+            root: true,
+            ..app(&[])
+        };
+        let grant = Change::GrantRole(APP, ROOT);
+        let plain = accounts(true, &[(APP, &[APP])], Some(&wanted));
+        assert_eq!(
+            of_user(&plain, &wanted, Password::Keep),
+            std::slice::from_ref(&grant)
+        );
+        let mut stored = accounts(true, &[(APP, &[APP, ROOT])], Some(&wanted));
+        assert_eq!(of_user(&stored, &wanted, Password::Keep), []);
+        stored.users.get_mut(APP).unwrap().options = Some(UserOptions { no_password: true });
+        assert_eq!(
+            of_user(&stored, &wanted, Password::Set("new")).last(),
+            Some(&grant)
+        );
     }
 
     #[test]

@@ -3,7 +3,11 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
     druid.gardener.cloud/version: "0.5.0"
+    kustomize.toolkit.fluxcd.io/prune: disabled
+  labels:
+    druid.gardener.cloud/keep: "true"
   name: etcdmembers.druid.gardener.cloud
 spec:
   conversion:
@@ -196,11 +200,12 @@ spec:
                       maxLength: 1024
                       type: string
                     status:
-                      description: "`True`, `False` or `Unknown`."
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
+                      - Inactive
                       type: string
                     type:
                       description: What the condition is about, in CamelCase; unique in its list.

@@ -3,7 +3,11 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
     druid.gardener.cloud/version: "0.5.0"
+    kustomize.toolkit.fluxcd.io/prune: disabled
+  labels:
+    druid.gardener.cloud/keep: "true"
   name: etcdopstasks.druid.gardener.cloud
 spec:
   conversion:
@@ -622,8 +626,8 @@ spec:
                             type: string
                           digest:
                             description: >-
-                              Hash of the prefix, of `overwrite`, and of the names and revisions of those
-                              keys. Values aren't part of it.
+                              Hash of the prefix, of `overwrite` and `exact`, and of the names and revisions
+                              of those keys. Values aren't part of it.
                             maxLength: 64
                             minLength: 1
                             type: string
@@ -643,6 +647,9 @@ spec:
                         - revision
                         - sourceRevision
                         type: object
+                      exact:
+                        description: "Makes the prefix exactly what it was: overwrites, and also deletes the keys that came later. The task fails if a client has written below the prefix since the preview."
+                        type: boolean
                       overwrite:
                         description: "Also writes keys that exist with another value. Default: false, only missing keys are written."
                         type: boolean
@@ -822,11 +829,12 @@ spec:
                       maxLength: 1024
                       type: string
                     status:
-                      description: "`True`, `False` or `Unknown`."
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
+                      - Inactive
                       type: string
                     type:
                       description: What the condition is about, in CamelCase; unique in its list.
@@ -1197,6 +1205,23 @@ spec:
                             maxItems: 20
                             type: array
                         type: object
+                      deleted:
+                        description: "With `exact`: keys that the prefix didn't have at the point, and that would be deleted, or were."
+                        properties:
+                          count:
+                            description: The number of keys.
+                            format: int64
+                            type: integer
+                          names:
+                            description: >-
+                              The first names in alphabetical order, escaped like `prefix`. Long ones are cut
+                              off.
+                            items:
+                              maxLength: 256
+                              type: string
+                            maxItems: 20
+                            type: array
+                        type: object
                       different:
                         description: Keys that are left alone with another value, because `overwrite` isn't set.
                         properties:
@@ -1234,7 +1259,7 @@ spec:
                       leased:
                         description: >-
                           Keys that are left alone, because they had a lease at the point, or have one
-                          now.
+                          now. With `exact`, only those whose lease of then has ended.
                         properties:
                           count:
                             description: The number of keys.
@@ -1279,8 +1304,8 @@ spec:
                             type: string
                           digest:
                             description: >-
-                              Hash of the prefix, of `overwrite`, and of the names and revisions of those
-                              keys. Values aren't part of it.
+                              Hash of the prefix, of `overwrite` and `exact`, and of the names and revisions
+                              of those keys. Values aren't part of it.
                             maxLength: 64
                             minLength: 1
                             type: string

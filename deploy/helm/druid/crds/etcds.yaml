@@ -3,7 +3,11 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
     druid.gardener.cloud/version: "0.5.0"
+    kustomize.toolkit.fluxcd.io/prune: disabled
+  labels:
+    druid.gardener.cloud/keep: "true"
   name: etcds.druid.gardener.cloud
 spec:
   conversion:
@@ -3212,12 +3216,12 @@ spec:
                 - message: must be a size like 512Mi, 8Gi or 1073741824
                   rule: isQuantity(string(self)) && !string(self).startsWith('-')
               storageClass:
-                description: "Storage class of the volumes. Default: the cluster's. With another class, the members get new volumes one after the other, and the old claims are deleted. Removing the field leaves the volumes as they are."
+                description: "Storage class of the volumes. Default: the cluster's. `-` asks for prepared volumes without a class. With another class, the members get new volumes one after the other, and the old claims are deleted. Removing the field leaves the volumes as they are."
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:
                 - message: "must be the name of an object: lower-case letters, digits, dashes and dots, with a letter or digit at the start and end"
-                  rule: self.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$')
+                  rule: self == '-' || self.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$')
               volumeClaimTemplate:
                 description: "Name of the volume claim template. Default: the Etcd's name. Can't be set, changed or removed later."
                 maxLength: 63
@@ -4236,6 +4240,12 @@ spec:
               message: "can't be added to an Etcd that exists: create a new Etcd that joins the existing cluster"
               rule: "!has(self.etcd.bootstrapWithExistingCluster) || has(oldSelf.etcd.bootstrapWithExistingCluster)"
           status:
+            default:
+              conditions:
+              - message: no controller has reported on this object yet
+                reason: NotChecked
+                status: Unknown
+                type: Ready
             description: "The observed state of an etcd cluster. Each field has one writer: etcd-controller (`observedGeneration`, `etcd`, `lastOperation`, `lastErrors`, `selector`, `scaleSelector`, `memberRefs`, `intendedMembers`, `targetVersion`, `backupSecrets`, `certificatesExpireAt`, `takeoverAwaitsUpgradeConsent`, `retained`, `defaultSchedules`), opstask-controller (`recovery`, `knownRevisions`, `taskIntents`, `defragmentation`, `backupProof`), compaction-controller (`localStoreNode`, its one condition), custodian (all others)."
             properties:
               awakeReplicas:
@@ -4499,11 +4509,12 @@ spec:
                       maxLength: 1024
                       type: string
                     status:
-                      description: "`True`, `False` or `Unknown`."
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
+                      - Inactive
                       type: string
                     type:
                       description: What the condition is about, in CamelCase; unique in its list.
@@ -4887,6 +4898,7 @@ spec:
                     - "True"
                     - "False"
                     - Unknown
+                    - Inactive
                     type: string
                 type: object
               observedGeneration:
@@ -5141,6 +5153,21 @@ spec:
                 description: Lowest version of etcd that a member runs.
                 maxLength: 64
                 type: string
+              volumes:
+                description: The volumes that the members have. Absent if they aren't known.
+                properties:
+                  largestSize:
+                    description: The largest size that a claim has both requested and got, in bytes.
+                    format: int64
+                    type: integer
+                  storageClasses:
+                    description: Their storage classes, with `-` for none.
+                    items:
+                      maxLength: 253
+                      type: string
+                    maxItems: 32
+                    type: array
+                type: object
             type: object
         required:
         - spec

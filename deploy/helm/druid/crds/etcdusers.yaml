@@ -3,7 +3,11 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
     druid.gardener.cloud/version: "0.5.0"
+    kustomize.toolkit.fluxcd.io/prune: disabled
+  labels:
+    druid.gardener.cloud/keep: "true"
   name: etcdusers.druid.gardener.cloud
 spec:
   conversion:
@@ -54,6 +58,7 @@ spec:
                 enum:
                 - Password
                 - Certificate
+                - Authority
                 type: string
               etcdName:
                 description: Name of the Etcd, in the same namespace. Can't be changed.
@@ -64,6 +69,7 @@ spec:
                 - message: "can't be changed: create another EtcdUser"
                   rule: self == oldSelf
               permissions:
+                default: []
                 description: The keys that the user may use.
                 items:
                   description: Access to all keys that begin with a prefix.
@@ -75,28 +81,80 @@ spec:
                       - Write
                       - ReadWrite
                       type: string
+                    partial:
+                      description: >-
+                        Allows a prefix that ends within a name, like `/apisix`. That also covers the
+                        keys of `/apisix-staging`.
+                      type: boolean
                     prefix:
-                      description: The beginning of the keys, like `/apisix/`. It ends with one of `/:._-`.
+                      description: >-
+                        The beginning of the keys, like `/app/`. It ends with one of `/:._-`, unless
+                        `partial` is set.
                       maxLength: 256
+                      minLength: 1
                       type: string
-                      x-kubernetes-validations:
-                      - message: "must end with a slash or one of : . _ -, and needs no wildcard: /app would also cover the keys of /apple"
-                        rule: self.matches('[-/:._]$')
                   required:
                   - access
                   - prefix
                   type: object
+                  x-kubernetes-validations:
+                  - fieldPath: .prefix
+                    message: "must end with a slash or one of : . _ -, and needs no wildcard: /app would also cover the keys of /apple. If you want that, add partial: true"
+                    optionalOldSelf: true
+                    rule: >-
+                      oldSelf.hasValue() || (self.prefix.matches('[-/:._]$') || (has(self.partial) &&
+                      self.partial))
+                  - fieldPath: .prefix
+                    message: "must end with a slash or one of : . _ -, and needs no wildcard: /app would also cover the keys of /apple. If you want that, add partial: true"
+                    rule: >-
+                      (self.prefix.matches('[-/:._]$') || (has(self.partial) && self.partial)) ||
+                      !(oldSelf.prefix.matches('[-/:._]$') || (has(oldSelf.partial) && oldSelf.partial))
                 maxItems: 32
-                minItems: 1
                 type: array
                 x-kubernetes-list-map-keys:
                 - prefix
                 x-kubernetes-list-type: map
+              root:
+                description: >-
+                  Gives the user etcd's role `root`, in place of `permissions`. It may then use
+                  all keys, compact the history, and change users and members. The restricted
+                  profile refuses this without `policy.rootUsers`.
+                type: boolean
             required:
             - etcdName
-            - permissions
             type: object
+            x-kubernetes-validations:
+            - fieldPath: .permissions
+              message: list at least one permission, or set root instead
+              optionalOldSelf: true
+              rule: >-
+                oldSelf.hasValue() || ((has(self.root) && self.root) != (has(self.permissions)
+                && size(self.permissions) > 0))
+            - fieldPath: .permissions
+              message: list at least one permission, or set root instead
+              rule: >-
+                ((has(self.root) && self.root) != (has(self.permissions) &&
+                size(self.permissions) > 0)) || !((has(oldSelf.root) && oldSelf.root) != (has(oldSelf.permissions)
+                && size(oldSelf.permissions) > 0))
+            - fieldPath: .credentials
+              message: "Authority needs root: whoever has the key of the CA can be any user"
+              optionalOldSelf: true
+              rule: >-
+                oldSelf.hasValue() || (!has(self.credentials) || self.credentials !=
+                'Authority' || (has(self.root) && self.root))
+            - fieldPath: .credentials
+              message: "Authority needs root: whoever has the key of the CA can be any user"
+              rule: >-
+                (!has(self.credentials) || self.credentials != 'Authority' || (has(self.root)
+                && self.root)) || !(!has(oldSelf.credentials) || oldSelf.credentials !=
+                'Authority' || (has(oldSelf.root) && oldSelf.root))
           status:
+            default:
+              conditions:
+              - message: no controller has reported on this object yet
+                reason: NotChecked
+                status: Unknown
+                type: Ready
             description: Whether the Secret works.
             properties:
               conditions:
@@ -125,11 +183,12 @@ spec:
                       maxLength: 1024
                       type: string
                     status:
-                      description: "`True`, `False` or `Unknown`."
+                      description: Whether the condition holds.
                       enum:
                       - "True"
                       - "False"
                       - Unknown
+                      - Inactive
                       type: string
                     type:
                       description: What the condition is about, in CamelCase; unique in its list.

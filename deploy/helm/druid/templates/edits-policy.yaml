@@ -43,15 +43,18 @@ spec:
   - {name: old, expression: "oldObject == null ? dyn({}) : dyn(oldObject).spec"}
   - {name: size, expression: "string(variables.new.?storageCapacity.orValue(''))"}
   - {name: oldSize, expression: "string(variables.old.?storageCapacity.orValue('16Gi'))"}
-  # Removing the size or the class replaces no volume.
+  - {name: class, expression: "variables.new.?storageClass.orValue('')"}
+  - {name: volumes, expression: "oldObject == null ? optional.none() : dyn(oldObject).?status.?volumes"}
+  # Removing the size or the class replaces no volume. Nor does an edit that the volumes fit already, if those are known.
   - name: shrinks
     expression: >-
       oldObject != null && isQuantity(variables.size) && isQuantity(variables.oldSize)
       && quantity(variables.size).isLessThan(quantity(variables.oldSize))
+      && variables.volumes.optMap(known, quantity(variables.size).add(1048576).isLessThan(quantity(string(known.?largestSize.orValue(0))))).orValue(true)
   - name: changesClass
     expression: >-
-      oldObject != null && variables.new.?storageClass.orValue('') != ''
-      && variables.new.?storageClass != variables.old.?storageClass
+      oldObject != null && variables.class != '' && variables.class != variables.old.?storageClass.orValue('')
+      && variables.volumes.optMap(known, known.?storageClasses.orValue([]).exists(class, class != variables.class)).orValue(true)
   validations:
   {{- if eq $action "Deny" }}
   # The old object counts too: reverting a commit that has both the edit and the consent takes the edit back.

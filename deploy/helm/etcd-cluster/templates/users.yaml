@@ -8,8 +8,8 @@
 {{- fail (printf "the values `users.%s` and `users.%s` both make the EtcdUser %q" (get $keys $name) $key $name) }}
 {{- end }}
 {{- $_ := set $keys $name $key }}
-{{- if and (eq ($user.credentials | default "") "Certificate") (not (pick $tls "managed" "issuerRef")) }}
-{{- fail (printf "the value `users.%s.credentials` can only be Certificate with `tls.enabled`" $key) }}
+{{- if and (ne ($user.credentials | default "Password") "Password") (not (pick $tls "managed" "issuerRef")) }}
+{{- fail (printf "the value `users.%s.credentials` can only be %s with `tls.enabled`" $key $user.credentials) }}
 {{- end }}
 ---
 apiVersion: druid.gardener.cloud/v1alpha1

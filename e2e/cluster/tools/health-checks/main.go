@@ -1,6 +1,8 @@
 // Evaluates the health checks for Argo CD and Flux with the interpreters that those use.
 //
 //	health-checks FOLDER_OF_CHECKS FILE_OF_CASES
+//
+// An object without metadata has generation 2.
 package main
 
 import (
@@ -14,8 +16,6 @@ import (
 )
 
 type object = map[string]any
-
-const generation = 2.0
 
 func main() {
 	var argo struct{ Data map[string]string }
@@ -37,7 +37,9 @@ func main() {
 	for _, c := range cases {
 		kind := c.Object["kind"].(string)
 		log.SetPrefix(fmt.Sprintf("an %s that %s: ", kind, c.Name))
-		c.Object["metadata"] = object{"generation": generation}
+		if c.Object["metadata"] == nil {
+			c.Object["metadata"] = object{"generation": 2.0}
+		}
 		script := argo.Data["resource.customizations.health.druid.gardener.cloud_"+kind]
 		found := [2]string{argoHealth(script, c.Object), fluxHealth(expressions[kind], c.Object)}
 		if found != c.Expect {
@@ -62,6 +64,8 @@ func toLua(state *lua.LState, value any) lua.LValue {
 	switch value := value.(type) {
 	case string:
 		return lua.LString(value)
+	case bool:
+		return lua.LBool(value)
 	case float64:
 		return lua.LNumber(value)
 	case []any:
@@ -80,6 +84,7 @@ func toLua(state *lua.LState, value any) lua.LValue {
 
 // Flux compares the generations, and then takes the first expression that is true.
 func fluxHealth(expressions map[string]string, obj object) string {
+	generation := obj["metadata"].(object)["generation"]
 	if observed, ok := obj["status"].(object)["observedGeneration"]; ok && observed != generation {
 		return "InProgress"
 	}

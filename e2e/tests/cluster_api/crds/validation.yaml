@@ -464,8 +464,12 @@ cases:
 - {about: a user's name with a dot, kind: EtcdUser, with: {metadata: {name: a.b}}, refused: and no dot}
 - {about: a prefix without its slash, kind: EtcdUser, with: {spec: {permissions: [{prefix: /app, access: Read}]}}, refused: would also cover the keys of /apple}
 - {about: a prefix with a wildcard, kind: EtcdUser, with: {spec: {permissions: [{prefix: /app/*, access: Read}]}}, refused: needs no wildcard}
-- {about: an empty prefix, kind: EtcdUser, with: {spec: {permissions: [{prefix: "", access: Read}]}}, refused: must end with a slash}
-- {about: no permissions, kind: EtcdUser, with: {spec: {permissions: []}}, refused: should have at least 1 items}
+- {about: an empty prefix, kind: EtcdUser, with: {spec: {permissions: [{prefix: "", partial: true, access: Read}]}}, refused: should be at least 1 chars long}
+- {about: a partial prefix, kind: EtcdUser, with: {spec: {permissions: [{prefix: /app, partial: true, access: Read}]}}}
+- {about: no permissions, kind: EtcdUser, with: {spec: {permissions: []}}, refused: list at least one permission}
+- {about: root, kind: EtcdUser, with: {spec: {permissions: null, root: true, credentials: Authority}}}
+- {about: root with permissions, kind: EtcdUser, with: {spec: {root: true}}, refused: or set root instead}
+- {about: the CA without root, kind: EtcdUser, with: {spec: {credentials: Authority}}, refused: Authority needs root}
 - {about: a move to another Etcd, kind: EtcdUser, then: {spec: {etcdName: other}}, refused: create another EtcdUser}
 # --- EtcdMember --------------------------------------------------------------------------------------
 - {about: a member, kind: EtcdMember}

@@ -55,6 +55,18 @@ impl EtcdSpec {
         (room > 0).then_some(room)
     }
 
+    /// The value of `storageClass` for volumes without a class, as in Helm charts.
+    pub const NO_STORAGE_CLASS: &str = "-";
+
+    /// `storageClassName` of the claims. `None` is the default class, and an empty name is no class.
+    pub fn claim_class(&self) -> Option<&str> {
+        match self.storage_class.as_deref()? {
+            "" => None,
+            Self::NO_STORAGE_CLASS => Some(""),
+            name => Some(name),
+        }
+    }
+
     /// Size of each volume in bytes.
     pub fn storage_capacity(&self) -> Result<u64, InvalidQuantity> {
         quantity_or(self.storage_capacity.as_ref(), 16 * GIB)

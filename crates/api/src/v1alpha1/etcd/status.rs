@@ -108,6 +108,8 @@ pub struct EtcdStatus {
     pub newest_backups: Option<NewestBackups>,
     /// What the Secrets of `spec.backup` have now. The conditions on backups compare the newest chain with it.
     pub backup_secrets: Option<BackupSecrets>,
+    /// The volumes that the members have. Absent if they aren't known.
+    pub volumes: Option<VolumesSummary>,
     /// Whether a majority has served since the cluster was created or woke up.
     pub had_quorum: Option<bool>,
     /// When the first of the certificates that `TLSReady` is about expires, or has expired.
@@ -142,6 +144,19 @@ pub struct EtcdStatus {
     /// With a Local store: the node whose folder has the newest backups. Jobs run there while no member does.
     #[schemars(length(max = 253))]
     pub local_store_node: Option<String>,
+}
+
+/// What an admission policy needs to tell whether an edit replaces volumes. Claims that have no volume yet don't count.
+#[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VolumesSummary {
+    /// Their storage classes, with `-` for none.
+    #[serde(default, deserialize_with = "null_as_default")]
+    #[schemars(length(max = 32), inner(length(max = 253)))]
+    pub storage_classes: Vec<String>,
+    /// The largest size that a claim has both requested and got, in bytes.
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub largest_size: i64,
 }
 
 /// What users have told Druid in the metadata of the Etcd.

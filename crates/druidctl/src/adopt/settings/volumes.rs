@@ -74,7 +74,8 @@ fn data_claim(account: &mut Account, claim: &Value) -> Option<u64> {
         }
     }
     if claim["spec"]["storageClassName"] == "" {
-        let effect = "The new members use the default class, unless you set spec.storageClass";
+        let effect =
+            "The new members use the default class, unless you set spec.storageClass, to \"-\" for none";
         account.dropped(&name("empty storageClassName"), effect);
     }
     for (key, value) in entries(&claim["spec"]) {

@@ -57,7 +57,7 @@ pub(super) async fn check(scope: &Scope, facts: &Facts) -> Result<Verdict> {
 }
 
 /// The role `edit` may read nothing outside of its namespace.
-async fn list_if_allowed<K>(scope: &Scope) -> Result<Option<Vec<K>>>
+pub(super) async fn list_if_allowed<K>(scope: &Scope) -> Result<Option<Vec<K>>>
 where
     K: Resource<DynamicType = ()> + Clone + std::fmt::Debug + DeserializeOwned,
 {
@@ -78,18 +78,9 @@ fn has_provisioned(facts: &Facts, class: &StorageClass) -> bool {
         && claims.any(|claim| claim.volume_name.is_some() && claim.storage_class_name == class.metadata.name)
 }
 
-fn wanted_name(facts: &Facts) -> Option<&str> {
-    facts
-        .etcd
-        .spec
-        .storage_class
-        .as_deref()
-        .filter(|name| !name.is_empty())
-}
-
 /// Of several default classes, Kubernetes takes the newest.
 fn class_of<'a>(facts: &Facts, classes: &'a [StorageClass]) -> Option<&'a StorageClass> {
-    let is_wanted = |class: &&StorageClass| match wanted_name(facts) {
+    let is_wanted = |class: &&StorageClass| match facts.etcd.spec.claim_class() {
         Some(name) => class.name_any() == name,
         None => class
             .annotations()
@@ -120,14 +111,14 @@ pub(in crate::adopt) fn judge(
     };
     let name = class
         .map(StorageClass::name_any)
-        .or_else(|| wanted_name(facts).map(str::to_owned));
+        .or_else(|| facts.etcd.spec.claim_class().map(str::to_owned));
     let is_free = |volume: &&PersistentVolume| {
         let class = volume
             .spec
             .as_ref()
             .and_then(|spec| spec.storage_class_name.as_ref());
         let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
-        class.filter(|class| !class.is_empty()) == name.as_ref() && phase == Some("Available")
+        class.map_or("", String::as_str) == name.as_deref().unwrap_or_default() && phase == Some("Available")
     };
     let free = volumes.iter().filter(is_free).count();
     let members = usize::try_from(facts.etcd.spec.replicas).unwrap_or_default();
@@ -144,6 +135,7 @@ pub(in crate::adopt) fn judge(
         };
     }
     let lack = match (class, name) {
+        (_, Some(name)) if name.is_empty() => "too few volumes without a class are prepared".to_owned(),
         (Some(_), Some(name)) => format!("StorageClass {name} provisions no volumes"),
         (None, Some(name)) => format!("there is no StorageClass {name}"),
         (_, None) => "there is no default StorageClass".to_owned(),

@@ -14,12 +14,13 @@ use k8s_openapi::api::{
 };
 use kube::{
     ResourceExt as _,
-    api::{ListParams, PostParams},
+    api::{DeleteParams, ListParams, PostParams},
+    runtime::wait::delete::delete_and_finalize,
 };
 use serde_json::{from_value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{Findings, account, store};
+use super::{Findings, account, class::list_if_allowed, pull, store};
 use crate::{
     adopt::{
         facts::Facts,
@@ -54,19 +55,36 @@ pub(super) async fn run(
     if needs_volume {
         add_claim(&mut pod, facts)?;
     }
-    let pod = match create(scope, &pod, facts).await {
-        // A quota, a policy or a missing priority class would refuse the members too.
-        Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => {
-            findings.obstacles.push(fault(&status.message));
+    let mut preloaded = Vec::new();
+    loop {
+        let mut pulling = pod.clone();
+        pull::force(&mut pulling, &preloaded);
+        let name = match create(scope, &pulling, facts).await {
+            // A quota, a policy or a missing priority class would refuse the members too.
+            Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => {
+                findings.obstacles.push(fault(&status.message));
+                return Ok(());
+            }
+            created => created
+                .map_err(request_error("create the pod of the trial"))?
+                .name_any(),
+        };
+        let Some((failed, cause)) = await_start(scope, &name).await? else {
+            return store::check(scope, &name, facts, findings).await;
+        };
+        let Some((image, spec)) = pull::failed_image(&failed, &preloaded).zip(failed.spec.as_ref()) else {
+            findings.obstacles.push(fault(&cause));
+            return Ok(());
+        };
+        let nodes = list_if_allowed(scope).await?;
+        if !pull::judge(&image, &cause, spec, nodes.as_deref(), findings) {
             return Ok(());
         }
-        created => created.map_err(request_error("create the pod of the trial"))?,
-    };
-    match await_start(scope, &pod.name_any()).await? {
-        Some(cause) => findings.obstacles.push(fault(&cause)),
-        None => store::check(scope, &pod.name_any(), facts, findings).await?,
+        preloaded.push(image);
+        // A quota may have room for only one such pod.
+        let deleted = delete_and_finalize(scope.api::<Pod>(), &name, &DeleteParams::default()).await;
+        deleted.map_err(io_error("delete the pod of the trial"))?;
     }
-    Ok(())
 }
 
 /// The pod has no priority, so that it preempts no other. A dry run shows whether the members' is admitted.
@@ -148,7 +166,7 @@ fn add_claim(pod: &mut Pod, facts: &Facts) -> Result<()> {
     let size = quantity::from_bytes(wanted.storage_capacity().map_err(io_error(action))?);
     let claim = json!({
         "accessModes": ["ReadWriteOnce"],
-        "storageClassName": wanted.storage_class.as_ref().filter(|class| !class.is_empty()),
+        "storageClassName": wanted.claim_class(),
         "resources": {"requests": {"storage": size}},
     });
     let volume = json!({"name": VOLUME, "ephemeral": {"volumeClaimTemplate": {"spec": claim}}});
@@ -165,8 +183,8 @@ fn add_claim(pod: &mut Pod, facts: &Facts) -> Result<()> {
     Ok(())
 }
 
-/// Returns why the pod doesn't run, if it doesn't.
-async fn await_start(scope: &Scope, name: &str) -> Result<Option<String>> {
+/// Returns the pod and why it doesn't run, if it doesn't.
+async fn await_start(scope: &Scope, name: &str) -> Result<Option<(Box<Pod>, String)>> {
     let (progress, start) = (Progress::start(), Instant::now());
     loop {
         let Some(pod) = scope.get::<Pod>(name).await?.map(Box::new) else {
@@ -182,7 +200,7 @@ async fn await_start(scope: &Scope, name: &str) -> Result<Option<String>> {
             events.extend(listed.map_err(request_error("list Events"))?);
         }
         if let Some(cause) = failure(&pod, &events, start.elapsed()) {
-            return Ok(Some(cause));
+            return Ok(Some((pod, cause)));
         }
         progress.show_on_terminal(&format!("trying pod {name}: {}", state(&pod, &events)));
         sleep(POLL_INTERVAL).await;

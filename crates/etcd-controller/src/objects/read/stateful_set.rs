@@ -38,7 +38,7 @@ pub(crate) fn storage_before(set: &StatefulSet, wanted: &Storage) -> Option<Stor
 pub(crate) fn requested_storage(claim: &PersistentVolumeClaim) -> Option<Storage> {
     let spec = claim.spec.as_ref()?;
     Some(Storage {
-        class: spec.storage_class_name.clone().filter(|class| !class.is_empty()),
+        class: spec.storage_class_name.clone(),
         capacity: quantity::bytes(spec.resources.as_ref()?.requests.as_ref()?.get(STORAGE)?).ok()?,
     })
 }

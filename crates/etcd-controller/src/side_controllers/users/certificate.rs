@@ -48,16 +48,55 @@ impl Trust {
         self.cas.filter(|ca| self.of_stewards.accepted_by(ca).is_some())
     }
 
-    /// Whether all members are known to have loaded the CA of a certificate.
-    fn covers(&self, certified: &CertifiedKey) -> bool {
-        let loaded = if self.is_rotating {
+    /// The CAs that all members are known to have loaded.
+    fn loaded(&self) -> Bundle {
+        if self.is_rotating {
             self.in_use()
         } else {
             self.cas.clone()
-        };
+        }
+    }
+
+    /// Whether all members are known to have loaded the CA of a certificate.
+    fn covers(&self, certified: &CertifiedKey) -> bool {
         Bundle::new(certified.certificate.as_bytes())
-            .accepted_by(&loaded)
+            .accepted_by(&self.loaded())
             .is_some()
+    }
+}
+
+/// The managed CA, for an application that signs the certificates of its own users.
+pub(super) struct SharedAuthority {
+    /// The signing CA comes first, because the key belongs to it. The other trusted CAs follow, because the application
+    /// verifies etcd's certificate with the same file.
+    signing: CertifiedKey,
+    /// Whether all members accept the certificates that this CA signs.
+    is_trusted: bool,
+}
+
+impl SharedAuthority {
+    const KEYS: [&str; 2] = ["authority.crt", "authority.key"];
+
+    fn new(signing: &CertifiedKey, trust: &Trust) -> Self {
+        let own = Bundle::new(signing.certificate.as_bytes());
+        let others = trust.cas.filter(|ca| !own.contains(ca));
+        Self {
+            is_trusted: trust.loaded().contains(&own),
+            signing: CertifiedKey {
+                certificate: own.and(&others).to_pem(),
+                key: signing.key.clone(),
+            },
+        }
+    }
+
+    /// The entries for the user's Secret. They stay as they are in the `existing` one until the members have loaded a new CA.
+    pub(super) fn entries(self, existing: Option<&Secret>) -> impl Iterator<Item = (&'static str, String)> {
+        let kept = existing.filter(|_| !self.is_trusted).and_then(|existing| {
+            let [certificate, key] = Self::KEYS.map(|key| text(existing, key));
+            Some([certificate?, key?])
+        });
+        let CertifiedKey { certificate, key } = self.signing;
+        Self::KEYS.into_iter().zip(kept.unwrap_or([certificate, key]))
     }
 }
 
@@ -113,6 +152,14 @@ impl<'a> ClientPort<'a> {
     /// The CAs for clients to trust.
     pub(super) fn cas(&self) -> String {
         self.trust.cas.to_pem()
+    }
+
+    /// `None` unless the certificates are managed.
+    pub(super) fn authority(&self) -> Option<SharedAuthority> {
+        let Signer::Managed(cas) = &self.signer else {
+            return None;
+        };
+        Some(SharedAuthority::new(cas.signing().certified_key(), &self.trust))
     }
 
     /// The certificate that a client is to have now. `None` if Druid can sign none. `issued` is for the Certificate of
@@ -211,6 +258,8 @@ fn bundle(secret: &Secret, key: &str) -> Bundle {
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::ByteString;
+
     use super::*;
     use crate::pki::Authority;
 
@@ -233,6 +282,24 @@ mod tests {
                 is_rotating,
             };
             assert_eq!(trust.covers(&issue(&new)), expected, "{step}");
+
+            let shared =
+                |ca: &Authority, existing| SharedAuthority::new(ca.certified_key(), &trust).entries(existing);
+            let entry = |(key, value): (&str, String)| (key.to_owned(), ByteString(value.into_bytes()));
+            let before = Secret {
+                data: Some(shared(&old, None).map(entry).collect()),
+                ..Secret::default()
+            };
+            let after: Vec<_> = shared(&new, Some(&before)).map(|(_, value)| value).collect();
+            let (signing, bundle) = (
+                if expected { &new } else { &old }.certified_key(),
+                Bundle::new(after[0].as_bytes()),
+            );
+            assert!(
+                bundle.begins_with(&parse(signing)) && after[1] == signing.key,
+                "{step}"
+            );
+            assert!(bundle.contains(&parse(in_use.certified_key())), "{step}");
         }
     }
 }

@@ -7,7 +7,7 @@ use api::{
     conditions::user_ready,
     labels::component,
     names,
-    v1alpha1::{Etcd, EtcdMember, EtcdUser, USER_SUFFIX},
+    v1alpha1::{Etcd, EtcdMember, EtcdUser, USER_SUFFIX, UserCredentials},
 };
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::OwnerReference};
@@ -101,13 +101,27 @@ impl<'a> Secrets<'a> {
         reread_after(self.expiries.iter().copied(), Timestamp::now().as_second())
     }
 
-    /// Writes the user's Secret, and returns its password, if it has one.
-    pub(super) async fn apply_for_user(&mut self, user: &EtcdUser) -> Result<Option<String>, Fault> {
+    /// Writes the user's Secret, and returns its password, if it has one. A user that the policy doesn't allow gets
+    /// no key of the CA.
+    pub(super) async fn apply_for_user(
+        &mut self,
+        user: &EtcdUser,
+        is_allowed: bool,
+    ) -> Result<Option<String>, Fault> {
         let (name, username, etcd) = (user.name_any(), user.username(), self.etcd);
         if !user.has_password() && !serves_managed_clients(etcd) {
             let cause = "credentials of the type Certificate need managed or issuerRef in spec.etcd.clientUrlTls of the \
                          Etcd: set one of them, or use a password";
             return Err(Fault::new(user_ready::NO_ISSUER, cause));
+        }
+        let mut authority = None;
+        if user.spec.credentials == Some(UserCredentials::Authority) && is_allowed {
+            let port = self.port.as_ref().map_err(Fault::clone)?;
+            authority = Some(port.as_ref().and_then(ClientPort::authority).ok_or_else(|| {
+                let cause = "credentials of the type Authority need managed in spec.etcd.clientUrlTls of the Etcd: only then \
+                             does Druid have the key of the CA";
+                Fault::new(user_ready::NO_ISSUER, cause)
+            })?);
         }
         let meta = |child: fn(&str) -> String| ObjectMeta {
             owner_references: user.controller_owner_ref(&()).map(|owner| vec![owner]),
@@ -130,6 +144,9 @@ impl<'a> Secrets<'a> {
             let mut values = Vec::from(endpoints(etcd));
             if let Some(password) = &password {
                 values.extend([("username", username), ("password", password.clone())]);
+            }
+            if let Some(authority) = authority {
+                values.extend(authority.entries(own));
             }
             let values = values.into_iter();
             data.extend(values.map(|(key, value)| (key.to_owned(), ByteString(value.into_bytes()))));

@@ -21,12 +21,26 @@ use crate::model::error::{CertificateError, ChildError};
 pub(super) struct Fault {
     reason: &'static str,
     message: String,
+    /// Whether the Etcd's spec asks for this state, so that nobody should wait for its end.
+    is_intended: bool,
 }
 
 impl Fault {
     pub(super) fn new(reason: &'static str, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { reason, message }
+        Self {
+            reason,
+            message,
+            is_intended: false,
+        }
+    }
+
+    pub(super) fn intended(reason: &'static str, message: String) -> Self {
+        Self {
+            reason,
+            message,
+            is_intended: true,
+        }
     }
 }
 
@@ -55,6 +69,8 @@ impl<E: Cause> From<E> for Fault {
 pub(super) struct Access {
     /// Whether etcd's authentication is on.
     pub(super) is_enforced: bool,
+    /// Whether the Etcd's spec asks for authentication.
+    pub(super) is_meant_to_be_enforced: bool,
     /// Whether etcd asks for a client certificate that the Secret lacks.
     pub(super) needs_certificate: bool,
 }
@@ -65,26 +81,32 @@ pub(super) async fn report(
     access: Result<Access, &Fault>,
 ) -> Result<(), Fault> {
     let (secret, etcd) = (names::user_secret(&user.name_any()), &user.spec.etcd_name);
+    let unready = |is_intended| {
+        if is_intended {
+            ConditionStatus::Inactive
+        } else {
+            ConditionStatus::False
+        }
+    };
     let (is_ready, reason, message) = match access {
-        Err(fault) => (false, fault.reason, fault.message.clone()),
+        Err(fault) => (unready(fault.is_intended), fault.reason, fault.message.clone()),
         Ok(access) if !access.is_enforced => (
-            false,
+            unready(!access.is_meant_to_be_enforced),
             condition::AUTHENTICATION_OFF,
             format!(
                 "Secret {secret} is written, but Etcd {etcd} checks no permissions: set spec.etcd.authentication to true"
             ),
         ),
         Ok(access) if access.needs_certificate => (
-            true,
+            ConditionStatus::True,
             condition::GRANTED,
             format!("Secret {secret} gives access, together with a client certificate of your own CA"),
         ),
-        Ok(_) => (true, condition::GRANTED, format!("Secret {secret} gives access")),
-    };
-    let is_ready = if is_ready {
-        ConditionStatus::True
-    } else {
-        ConditionStatus::False
+        Ok(_) => (
+            ConditionStatus::True,
+            condition::GRANTED,
+            format!("Secret {secret} gives access"),
+        ),
     };
     let previous = user.status.as_ref().map_or(&[][..], |status| &status.conditions);
     let ready = Condition::new(condition::TYPE, is_ready, reason, message);
