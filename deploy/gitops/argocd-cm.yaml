@@ -54,7 +54,7 @@ data:
   resource.customizations.health.druid.gardener.cloud_EtcdCopyBackupsTask: *task
   resource.customizations.health.druid.gardener.cloud_EtcdUser: |
     local ready = ((obj.status or {}).conditions or {})[1] or {}
-    local health = {AccessGranted = "Healthy", NoIssuer = "Degraded", NotOurs = "Degraded"}
+    local health = {AccessGranted = "Healthy", NoIssuer = "Degraded", NotOurs = "Degraded", PolicyRefused = "Degraded"}
     local is_current = ready.observedGeneration == obj.metadata.generation
     local found = ready.status == "Inactive" and "Healthy" or health[ready.reason or ""]
     return {status = is_current and found or "Progressing", message = ready.message}

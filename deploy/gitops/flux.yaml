@@ -24,7 +24,7 @@ spec:
   - apiVersion: druid.gardener.cloud/v1alpha1
     kind: EtcdUser
     inProgress: "!has(status.conditions)"
-    failed: status.conditions.exists(c, c.reason in ['NoIssuer', 'NotOurs'])
+    failed: status.conditions.exists(c, c.reason in ['NoIssuer', 'NotOurs', 'PolicyRefused'])
     current: status.conditions.exists(c, c.type == 'Ready' && c.status in ['True', 'Inactive'])
   - apiVersion: druid.gardener.cloud/v1alpha1
     kind: EtcdOpsTask

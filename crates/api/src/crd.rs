@@ -11,9 +11,8 @@ use kube::CustomResourceExt;
 use serde_json::json;
 
 use crate::{
-    conditions::{ready, shared},
     labels::{KEEP, annotation::CRD_VERSION},
-    v1alpha1::{Condition, ConditionStatus, Etcd, EtcdCopyBackupsTask, EtcdMember, EtcdOpsTask, EtcdUser},
+    v1alpha1::{Condition, Etcd, EtcdCopyBackupsTask, EtcdMember, EtcdOpsTask, EtcdUser},
 };
 
 /// Deleting a CRD deletes all its objects. These annotations keep Argo CD and Flux from that when Druid is removed.
@@ -60,23 +59,11 @@ pub fn all() -> Vec<CustomResourceDefinition> {
             {
                 visit(status, &drop_default);
                 foreign::add_scale_witness(status);
-                status.default = is_awaited.then(unreported_status);
+                status.default = is_awaited.then(|| JSON(json!({"conditions": [Condition::placeholder()]})));
             }
         }
     }
     crds
-}
-
-/// The status of an object before a controller has written one. Helm 4 and Flux take an object without any for ready.
-fn unreported_status() -> JSON {
-    let message = "no controller has reported on this object yet";
-    let ready = Condition::new(
-        ready::TYPE,
-        ConditionStatus::Unknown,
-        shared::NOT_CHECKED,
-        message,
-    );
-    JSON(json!({"conditions": [ready]}))
 }
 
 fn root(version: &mut CustomResourceDefinitionVersion) -> Option<&mut JSONSchemaProps> {

@@ -29,6 +29,13 @@ pub fn repository_and_tag(image: &str) -> Option<(&str, &str)> {
     image.split('@').next()?.rsplit_once(':')
 }
 
+/// An image without its tag and digest.
+pub fn repository(image: &str) -> &str {
+    let image = image.split_once('@').map_or(image, |(name, _)| name);
+    let tagged = image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+    tagged.map_or(image, |(name, _)| name)
+}
+
 /// Whether a container that waits for this reason doesn't get its image.
 pub fn is_pull_failure(reason: &str) -> bool {
     is_lasting_pull_failure(reason) || reason == "RegistryUnavailable"

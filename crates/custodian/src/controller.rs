@@ -333,7 +333,8 @@ impl Custodian {
     fn last_report(&self, etcd: &Etcd) -> LastReport {
         let last = self.last_reports().get(&etcd.uid().unwrap_or_default()).cloned();
         last.unwrap_or_else(|| {
-            let status = etcd.status.clone().unwrap_or_default();
+            let mut status = etcd.status.clone().unwrap_or_default();
+            status.conditions.retain(|condition| !condition.is_placeholder());
             LastReport {
                 leader: report::leader(&status).map(str::to_owned),
                 status,

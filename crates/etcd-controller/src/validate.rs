@@ -118,6 +118,7 @@ fn volume(etcd: &Etcd, referenced: &Referenced) -> Result<VolumeOptions, Validat
     let set = referenced.stateful_set.as_ref();
     Ok(VolumeOptions {
         etcd_uid: etcd.uid().unwrap_or_default(),
+        etcd_created: etcd.creation_timestamp(),
         claim_template: etcd.volume_claim_template().to_owned(),
         before: match set {
             Some(set) => storage_before(set, &storage),

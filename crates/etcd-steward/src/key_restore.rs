@@ -120,7 +120,14 @@ impl KeyRestore {
             source.rewind()?;
             let batches = Batches::new(&mut source, &self.prefix, limits, is_exact);
             report = pass.write(batches, report.keys()).await?;
-            report.add_deleted(deleted_before);
+            if is_exact {
+                // A client may have changed a key after its batch was written.
+                source.rewind()?;
+                let verified = pass
+                    .compare(Batches::new(&mut source, &self.prefix, limits, true))
+                    .await?;
+                report.complete_exact(deleted_before, verified);
+            }
         }
         Ok(report.into_result(preview, &self.prefix, self.mode, &source.warnings))
     }
@@ -193,16 +200,14 @@ impl Pass<'_> {
             // Other clients fill the database too.
             self.live.check_room(self.limits, 0).await?;
             let verdicts = self.decide(batch).await?;
-            let writes: Vec<_> = batch
+            if verdicts
                 .iter()
-                .zip(&verdicts)
-                .filter_map(|(entry, verdict)| Some((entry, verdict.expected_revision()?)))
-                .collect();
-            if writes.is_empty() {
+                .all(|verdict| verdict.expected_revision().is_none())
+            {
                 return Ok(verdicts);
             }
             let began = Instant::now();
-            let is_written = self.live.write_if_unchanged(&writes).await?;
+            let is_written = self.live.write_if_unchanged(batch, &verdicts).await?;
             sleep(began.elapsed().max(MIN_PAUSE)).await;
             if is_written {
                 return Ok(verdicts);

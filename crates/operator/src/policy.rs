@@ -39,7 +39,7 @@ pub struct Policy {
     pub images: Vec<String>,
     /// Priority classes of members.
     pub priority_classes: Patterns,
-    /// Storage classes of data and scratch volumes.
+    /// Storage classes of data and scratch volumes, with `-` for none.
     pub storage_classes: Patterns,
     /// Keys of the taints that pods may tolerate.
     pub tolerations: Patterns,

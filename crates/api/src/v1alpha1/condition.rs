@@ -7,7 +7,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_with::skip_serializing_none;
 
-use crate::{open_enum::open_enum, tolerant::null_as_default};
+use crate::{
+    conditions::{ready, shared},
+    open_enum::open_enum,
+    tolerant::null_as_default,
+};
 
 open_enum! {
     /// Whether a condition holds.
@@ -84,6 +88,23 @@ impl Condition {
             .and_then(|old| old.last_transition_time.clone())
             .or(Some(Time(now)));
         self
+    }
+
+    /// `Ready` of an object before a controller has reported on it. Helm 4 and Flux take an object without a status for ready.
+    pub(crate) fn placeholder() -> Self {
+        let message = "no controller has reported on this object yet";
+        Self::new(
+            ready::TYPE,
+            ConditionStatus::Unknown,
+            shared::NOT_CHECKED,
+            message,
+        )
+    }
+
+    pub fn is_placeholder(&self) -> bool {
+        self.type_ == ready::TYPE
+            && self.status == ConditionStatus::Unknown
+            && self.reason == shared::NOT_CHECKED
     }
 
     pub fn is_true(&self) -> bool {

@@ -79,13 +79,13 @@ open_enum! {
 
 /// Access to all keys that begin with a prefix.
 #[derive(Clone, Debug, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
-#[x_kube(validation = Rule::new("self.prefix.matches('[-/:._]$') || (has(self.partial) && self.partial)")
+#[x_kube(validation = Rule::new("self.prefix.matches('[-/:._]$') || (has(self.partial) && self.partial && self.prefix != '')")
     .field_path(".prefix")
     .message("must end with a slash or one of : . _ -, and needs no wildcard: /app would also cover the keys of /apple. If you \
               want that, add partial: true"))]
 pub struct PrefixPermission {
     /// The beginning of the keys, like `/app/`. It ends with one of `/:._-`, unless `partial` is set.
-    #[schemars(length(min = 1, max = 256))]
+    #[schemars(length(max = 256))]
     pub prefix: String,
     /// Allows a prefix that ends within a name, like `/apisix`. That also covers the keys of `/apisix-staging`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

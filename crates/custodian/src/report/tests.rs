@@ -302,7 +302,7 @@ fn hibernation_keeps_the_statuses_of_conditions() {
         asleep = asleep.set(ordinal, POD, Value::Null);
     }
     let after = asleep.report(&before, in_secs(60)).status;
-    assert_condition(&after, ready::TYPE, ("False", shared::NOT_CHECKED));
+    assert_condition(&after, ready::TYPE, ("Inactive", shared::NOT_CHECKED));
     for type_ in [all_members_ready::TYPE, backup_ready::TYPE] {
         assert_condition(&after, type_, ("True", shared::NOT_CHECKED));
         let old = find_condition(&before.conditions, type_).unwrap();

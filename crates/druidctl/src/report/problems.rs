@@ -10,8 +10,8 @@ use api::{
     },
     takeover::{sole_operator, taken_over},
     v1alpha1::{
-        Condition, ConditionStatus, Etcd, EtcdMember, EtcdMemberStatus, EtcdMemberSummary, EtcdUser,
-        MemberStatus, find_condition,
+        Condition, ConditionStatus, Etcd, EtcdMember, EtcdMemberStatus, EtcdMemberSummary, EtcdStatus,
+        EtcdUser, MemberStatus, find_condition,
     },
 };
 use kube::ResourceExt as _;
@@ -303,11 +303,7 @@ pub(super) fn warnings(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
             "Suspended",
             "changes of the spec aren't carried out",
         ));
-    } else if etcd
-        .status
-        .iter()
-        .all(|status| status.last_operation.is_none() && status.replicas.is_none())
-    {
+    } else if etcd.status.iter().all(is_unreported) {
         warnings.push(Problem::of_spec(
             etcd,
             "NoStatus",
@@ -315,6 +311,11 @@ pub(super) fn warnings(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         ));
     }
     warnings
+}
+
+/// Whether the status is still the default of the CRD.
+fn is_unreported(status: &EtcdStatus) -> bool {
+    status.last_operation.is_none() && matches!(&status.conditions[..], [only] if only.is_placeholder())
 }
 
 /// etcd only raises its alarm with the first write that it refuses.

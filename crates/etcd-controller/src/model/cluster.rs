@@ -20,6 +20,7 @@ use k8s_openapi::{
         core::v1::{PersistentVolumeClaim, ResourceRequirements, Secret},
     },
     apimachinery::pkg::apis::meta::v1::OwnerReference,
+    apimachinery::pkg::apis::meta::v1::Time,
 };
 use operator::{
     additions::Additions,
@@ -412,6 +413,7 @@ impl PodDefaults {
 pub struct VolumeOptions {
     /// The UID of the Etcd. Claims may be left from an earlier Etcd of the same name.
     pub etcd_uid: String,
+    pub etcd_created: Option<Time>,
     /// Name of the volume claim template.
     pub claim_template: String,
     pub storage: Storage,

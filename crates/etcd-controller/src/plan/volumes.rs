@@ -138,7 +138,12 @@ impl ComparedClaim<'_> {
                 || spec.data_source.is_some()
                 || spec.data_source_ref.is_some()
                 || !claim.owner_references().is_empty();
-            let differs = requested != wanted || self.has_other_class() || self.mark().is_some();
+            // An earlier Etcd may have asked for a class that gives no volumes. If the spec names none, no comparison shows that.
+            let is_left_over = claim
+                .creation_timestamp()
+                .is_some_and(|created| Some(created) < self.volume.etcd_created);
+            let differs =
+                requested != wanted || self.has_other_class() || self.mark().is_some() || is_left_over;
             return if differs && !is_prepared {
                 ClaimStep::Recreate
             } else {
@@ -191,6 +196,7 @@ mod tests {
     fn wanted(class: Option<&str>) -> VolumeOptions {
         VolumeOptions {
             etcd_uid: "this".to_owned(),
+            etcd_created: from_value(json!("2026-01-01T12:00:00Z")).unwrap(),
             claim_template: String::new(),
             storage: Storage {
                 class: class.map(str::to_owned),
@@ -228,6 +234,23 @@ mod tests {
                 volume: &wanted(None),
             };
             assert_eq!(compared.next_step(is_edited), expected, "{claim}");
+        }
+    }
+
+    #[test]
+    fn a_claim_of_an_earlier_etcd_is_created_again_if_it_has_got_no_volume() {
+        for (created, delivered, expected) in [
+            ("11:59", None, Recreate),
+            ("12:00", None, Keep),
+            ("11:59", Some("2Gi"), Keep),
+        ] {
+            let mut found = claim(Some("missing"), "2Gi", delivered);
+            found["metadata"] = json!({"creationTimestamp": format!("2026-01-01T{created}:00Z")});
+            let compared = ComparedClaim {
+                claim: &from_value(found).unwrap(),
+                volume: &wanted(None),
+            };
+            assert_eq!(compared.next_step(false), expected, "{created}");
         }
     }
 

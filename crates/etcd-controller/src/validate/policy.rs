@@ -6,6 +6,7 @@ use std::path::Path;
 
 use api::{
     conditions::policy_met,
+    image::repository,
     steward::path::ETCD_TLS,
     takeover::OPERATOR_LABEL,
     v1alpha1::{Condition, ConditionStatus, Etcd, EtcdConfig, EtcdSpec, EtcdUser},
@@ -162,13 +163,6 @@ fn review_pods(review: &mut Review<'_>, spec: &EtcdSpec, defaults: &Images) {
     if let Some(scratch) = &spec.backup.scratch_volume {
         review.storage_class("spec.backup.scratchVolume", scratch.storage_class.as_deref());
     }
-}
-
-/// An image without its tag and digest.
-fn repository(image: &str) -> &str {
-    let image = image.split_once('@').map_or(image, |(name, _)| name);
-    let tagged = image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
-    tagged.map_or(image, |(name, _)| name)
 }
 
 fn review_scheduling(review: &mut Review<'_>, spec: &EtcdSpec) {

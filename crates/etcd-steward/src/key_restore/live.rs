@@ -14,7 +14,7 @@ use super::{
     error::KeyRestoreError,
     limits::Limits,
     site::Site,
-    verdict::{Entry, LiveKey},
+    verdict::{Entry, LiveKey, Verdict},
 };
 use crate::{
     etcd::{self, CALL_TIMEOUT, EtcdError, call, call_on_keys, hex_id, session::Session},
@@ -183,25 +183,28 @@ impl<'a> LiveKeys<'a> {
         Ok(lasting)
     }
 
-    /// Puts or deletes all keys in one transaction, if each still has the modification revision that is paired with it.
-    /// Otherwise writes none, and returns false.
-    pub(super) async fn write_if_unchanged(&self, writes: &[(&Entry, i64)]) -> Result<bool, EtcdError> {
-        let (guards, writes): (Vec<_>, Vec<_>) = writes
-            .iter()
-            .map(|(Entry { key, stored }, revision)| {
-                let write = match stored {
-                    Some(stored) => {
-                        let lease = PutOptions::new().with_lease(stored.lease);
-                        TxnOp::put(key.clone(), stored.value.clone(), Some(lease))
-                    }
-                    None => TxnOp::delete(key.clone(), None),
-                };
-                (
-                    Compare::mod_revision(key.clone(), CompareOp::Equal, *revision),
-                    write,
+    /// Carries out the verdicts that put or delete a key, in one transaction, if each of those keys still has the expected
+    /// modification revision. Otherwise writes none, and returns false.
+    pub(super) async fn write_if_unchanged(
+        &self,
+        batch: &[Entry],
+        verdicts: &[Verdict],
+    ) -> Result<bool, EtcdError> {
+        let guarded = |(entry, verdict): (&Entry, &Verdict)| {
+            let guard =
+                Compare::mod_revision(entry.key.clone(), CompareOp::Equal, verdict.expected_revision()?);
+            let write = if matches!(verdict, Verdict::Delete { .. }) {
+                TxnOp::delete(entry.key.clone(), None)
+            } else {
+                TxnOp::put(
+                    entry.key.clone(),
+                    entry.value(),
+                    Some(PutOptions::new().with_lease(entry.lease())),
                 )
-            })
-            .unzip();
+            };
+            Some((guard, write))
+        };
+        let (guards, writes): (Vec<_>, Vec<_>) = batch.iter().zip(verdicts).filter_map(guarded).unzip();
         let txn = Txn::new().when(guards).and_then(writes);
         Ok(self
             .transact("write the keys", &txn, MAX_ANSWER_BYTES)

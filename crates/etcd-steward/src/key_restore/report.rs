@@ -51,12 +51,11 @@ impl Report {
         }
     }
 
-    /// Adds later keys that an earlier attempt has deleted. Their names aren't known any more.
-    pub(super) fn add_deleted(&mut self, count: i64) {
-        if count > 0 {
-            self.result.deleted.get_or_insert_default().count += count;
-            self.keys += count;
-        }
+    /// Adds what the writes of an exact restore don't show: how many later keys an earlier attempt has deleted, and the
+    /// changed keys that a comparison after the writes has found.
+    pub(super) fn complete_exact(&mut self, deleted_before: i64, verified: Self) {
+        self.result.deleted.get_or_insert_default().count += deleted_before;
+        self.result.changed = verified.result.changed;
     }
 
     pub(super) fn keys(&self) -> i64 {

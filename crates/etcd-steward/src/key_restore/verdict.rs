@@ -119,9 +119,12 @@ impl KeyPolicy {
     /// Decides about a key of the backups. `lacks_lease` says whether it had a lease that it can't get back, `found` is its
     /// state in the cluster, and `was_deleted` says whether a client has deleted it since the preview.
     pub(super) fn decide(self, lacks_lease: bool, found: Option<LiveKey>, was_deleted: bool) -> Verdict {
-        // Without its lease, the key would never expire.
+        // Without its lease, the key would never expire. Since it would be gone by now, one of that name is a later key.
         if lacks_lease {
-            return Verdict::Leased;
+            return match found {
+                Some(_) if self.mode == Mode::Exact => self.decide_later(found),
+                _ => Verdict::Leased,
+            };
         }
         let Some(found) = found else {
             return if was_deleted {
@@ -187,6 +190,7 @@ mod tests {
         );
         assert_eq!(exact.decide_later(leased(10)), Delete { mod_revision: 10 });
         assert_eq!(exact.decide_later(leased(11)), Changed);
+        assert_eq!(exact.decide(true, leased(10), false), Delete { mod_revision: 10 });
         assert_eq!(exact.decide_later(None), Deleted);
     }
 

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Display, path::Path};
 
+use api::v1alpha1::EtcdSpec;
 use k8s_openapi::api::core::v1::{Toleration, Volume};
 
 use super::{Patterns, Policy, Profile, Refusal, Violations};
@@ -96,6 +97,11 @@ impl<'a> Review<'a> {
     /// For the class as a claim gets it. An empty one isn't the default: it binds any volume that has no class.
     pub fn storage_class(&mut self, field: &str, class: Option<&str>) {
         if let Some(class) = class {
+            let class = if class.is_empty() {
+                EtcdSpec::NO_STORAGE_CLASS
+            } else {
+                class
+            };
             self.listed(field, class, &self.policy.storage_classes, "storageClasses");
         }
     }

@@ -193,6 +193,7 @@ impl RestoreKeys {
             Continue(_) => return Err(preconditions::outdated(ERROR_CODE, &steward.pod)),
         };
         let result = progress.result.restore_keys.insert(with_report(saved, *done));
+        result.exact = config.exact;
         let (summary, has_changes) = (
             summary(result, config.consent.is_some()),
             result.changed.count > 0,

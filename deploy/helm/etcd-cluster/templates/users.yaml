@@ -11,6 +11,9 @@
 {{- if and (ne ($user.credentials | default "Password") "Password") (not (pick $tls "managed" "issuerRef")) }}
 {{- fail (printf "the value `users.%s.credentials` can only be %s with `tls.enabled`" $key $user.credentials) }}
 {{- end }}
+{{- if and (eq ($user.credentials | default "") "Authority") (not (hasKey $tls "managed")) }}
+{{- fail (printf "the value `users.%s.credentials` can't be Authority with `tls.issuerRef`: Druid lacks the key of that CA" $key) }}
+{{- end }}
 ---
 apiVersion: druid.gardener.cloud/v1alpha1
 kind: EtcdUser

@@ -464,7 +464,7 @@ cases:
 - {about: a user's name with a dot, kind: EtcdUser, with: {metadata: {name: a.b}}, refused: and no dot}
 - {about: a prefix without its slash, kind: EtcdUser, with: {spec: {permissions: [{prefix: /app, access: Read}]}}, refused: would also cover the keys of /apple}
 - {about: a prefix with a wildcard, kind: EtcdUser, with: {spec: {permissions: [{prefix: /app/*, access: Read}]}}, refused: needs no wildcard}
-- {about: an empty prefix, kind: EtcdUser, with: {spec: {permissions: [{prefix: "", partial: true, access: Read}]}}, refused: should be at least 1 chars long}
+- {about: an empty prefix, kind: EtcdUser, with: {spec: {permissions: [{prefix: "", partial: true, access: Read}]}}, refused: must end with a slash}
 - {about: a partial prefix, kind: EtcdUser, with: {spec: {permissions: [{prefix: /app, partial: true, access: Read}]}}}
 - {about: no permissions, kind: EtcdUser, with: {spec: {permissions: []}}, refused: list at least one permission}
 - {about: root, kind: EtcdUser, with: {spec: {permissions: null, root: true, credentials: Authority}}}

@@ -60,6 +60,8 @@ pub struct KeysPreview {
 pub struct RestoreKeysResult {
     /// What was compared. Copy it into `consent` to have the keys written.
     pub preview: Option<KeysPreview>,
+    /// True if the task has followed `exact`. Releases before 0.5.0 ignore that setting.
+    pub exact: Option<bool>,
     /// Keys that were missing, and would be written, or were.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub created: KeyGroup,
@@ -76,7 +78,7 @@ pub struct RestoreKeysResult {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub different: KeyGroup,
     /// Keys that are left alone, because they had a lease at the point, or have one now. With `exact`, only those whose
-    /// lease of then has ended.
+    /// lease of then has ended, and that are missing.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub leased: KeyGroup,
     /// Keys that are left alone, because a client has written or deleted them after the preview.

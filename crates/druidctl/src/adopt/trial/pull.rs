@@ -4,12 +4,15 @@
 //! pulls each image anew. One that can't be pulled only passes if it was loaded into all nodes, as in a cluster without a
 //! registry.
 
-use api::image::is_lasting_pull_failure;
-use k8s_openapi::api::core::v1::{Container, Node, Pod, PodSpec};
+use api::image::{is_lasting_pull_failure, repository};
+use k8s_openapi::api::core::v1::{Container, ContainerImage, Node, Pod, PodSpec};
 use kube::ResourceExt as _;
 
 use super::Findings;
 use crate::{adopt::obstacles::Reason, exec::containers};
+
+/// By default, a kubelet lists only so many of its images.
+const MAX_LISTED_IMAGES: usize = 50;
 
 fn all_containers(pod: &mut Pod) -> impl Iterator<Item = &mut Container> {
     let spec = pod.spec.get_or_insert_default();
@@ -67,8 +70,19 @@ pub(super) fn judge(
         findings.not_tried(&format!("Image {image}"), &cause);
         return true;
     };
-    let mut candidates = nodes.iter().filter(|node| may_host(node, pod));
-    let Some(lacking) = candidates.find(|node| !has_image(node, image)) else {
+    let unlisted = || {
+        nodes
+            .iter()
+            .filter(|node| may_host(node, pod) && !has_image(node, image))
+    };
+    let Some(lacking) = unlisted().find(|node| images(node).len() < MAX_LISTED_IMAGES) else {
+        if unlisted().next().is_some() {
+            let cause =
+                format!("it can't be pulled ({cause}), and the nodes have too many images to list them all");
+            findings.not_tried(&format!("Image {image}"), &cause);
+        } else {
+            findings.warnings.push(format!("Image {image} can't be pulled. Today's nodes have a copy, but a new node can't run a member without one."));
+        }
         return true;
     };
     findings.obstacles.push(Reason::Pod.because(
@@ -91,15 +105,23 @@ fn may_host(node: &Node, pod: &PodSpec) -> bool {
     !is_repelled && selector.all(|(key, value)| node.labels().get(key) == Some(value))
 }
 
-/// Nodes list an image with its registry, which a pod may leave out.
+fn images(node: &Node) -> &[ContainerImage] {
+    let listed = node.status.as_ref().and_then(|status| status.images.as_deref());
+    listed.unwrap_or_default()
+}
+
+/// Nodes list an image with its registry, which a pod may leave out, and with either its tag or its digest.
 fn has_image(node: &Node, image: &str) -> bool {
-    let images = node
-        .status
+    let wanted = match image.split_once('@') {
+        Some((_, digest)) => format!("{}@{digest}", repository(image)),
+        None if repository(image) == image => format!("{image}:latest"),
+        None => image.to_owned(),
+    };
+    let mut names = images(node)
         .iter()
-        .flat_map(|status| status.images.iter().flatten());
-    let mut names = images.flat_map(|listed| listed.names.iter().flatten());
+        .flat_map(|listed| listed.names.iter().flatten());
     names.any(|name| {
-        name.strip_suffix(image)
+        name.strip_suffix(&wanted)
             .is_some_and(|rest| rest.is_empty() || rest.ends_with('/'))
     })
 }
@@ -120,6 +142,10 @@ mod tests {
         let with = node("registry.example.com/vendor/etcd:3.5", json!([]));
         let without = node("registry.example.com/other-vendor/etcd:3.5", json!([]));
         let reserved = node("other", json!([{"key": "gpu", "effect": "NoSchedule"}]));
+        assert!(has_image(
+            &node("registry.example.com/etcd@sha256:1", json!([])),
+            "etcd:3.5@sha256:1"
+        ));
         // Whether the trial goes on, and whether it is only partial.
         for (nodes, expected) in [
             (Some(vec![with.clone(), reserved]), (true, false)),

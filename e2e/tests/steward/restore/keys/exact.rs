@@ -1,11 +1,14 @@
 //! An exact restore makes a prefix what it was, and touches nothing beside it.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use etcd_client::{PutOptions, Txn, TxnOp};
 use steward_proto::v1::RestoreKeysRequest;
-use testkit::rig::{Rig, Setup, put_key};
+use testkit::{
+    eventually::eventually,
+    rig::{Rig, Setup, put_key},
+};
 
-use super::{consent, contents, counts, expect_refusal, request, restore};
+use super::{consent, contents, counts, expect_refusal, lose, request, restore};
 
 fn exact(prefix: &str, revision: i64) -> RestoreKeysRequest {
     RestoreKeysRequest {
@@ -96,4 +99,26 @@ async fn thousands_of_later_keys_go_from_between_and_around_the_stored_ones() ->
         ensure!(steward.count_keys("/a/").await? == left && steward.count_keys("/b/").await? == 1);
     }
     expect_refusal(steward, &exact("/a/", empty), "no key had this prefix").await
+}
+
+#[tokio::test]
+async fn a_key_that_a_client_deletes_after_it_has_come_back_is_reported() -> Result<()> {
+    let rig = Rig::start(Setup::single()).await?;
+    let (revision, steward) = (lose(&rig, 12_800, 10).await?, &rig.members[0]);
+    let agreed = consent(steward, exact("/lost/", revision)).await?;
+    let collector = eventually(async || {
+        ensure!(
+            steward
+                .client()
+                .await?
+                .delete("/lost/00000", None)
+                .await?
+                .deleted()
+                == 1
+        );
+        Ok(())
+    });
+    let (result, ()) = tokio::try_join!(restore(steward, &agreed), collector)?;
+    ensure!(result.changed.context("a changed key")?.names == ["/lost/00000"]);
+    Ok(())
 }
