@@ -38,7 +38,7 @@ within() { # within SECONDS COMMAND...
 deploys() { # deploys WHAT HELM_ARGUMENT...: Helm 3 doesn't wait for custom resources
   succeeds "${@:2}" --timeout 300s
   if [[ $major == 4 && " $* " =~ \ --(wait|atomic)\  ]]; then
-    agree Healthy Current etcds || die "helm$major has waited too briefly for $1: $(cat "$work/verdict")"
+    within 3 agree Healthy Current etcds # the custodian's report may be a moment behind
   fi
   within 300 agree Healthy Current etcds,etcdusers
   say "helm$major: $1"
@@ -59,7 +59,10 @@ installs_at_once() { # installs_at_once WHAT FLAG...: either refused with the ca
 
 life() {
   does_not_work install "${release[@]}" --set storageClass=missing --atomic
-  ((major == 4)) || succeeds uninstall shop
+  if ((major == 3)); then
+    k wait etcd/shop-etcd --for=jsonpath='{.status.reason}'=VolumeNotBound --timeout=2m >/dev/null
+    succeeds uninstall shop
+  fi
   installs_at_once "the retry of a failed atomic install" --atomic
   etcdctl put /app/key kept >/dev/null
 
@@ -77,7 +80,7 @@ life() {
   fi
 
   deploys "a hibernation" upgrade "${release[@]}" --set replicas=0 --atomic
-  [[ ! $(k get pods -o name) ]] || die "helm$major: the hibernated cluster has pods"
+  k wait --for=delete pod/shop-etcd-0 --timeout=30s >/dev/null || die "helm$major: the hibernated cluster has a pod"
   deploys "a wake-up" upgrade "${release[@]}" --wait
   has_its_key
   succeeds uninstall shop

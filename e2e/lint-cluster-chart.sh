@@ -37,6 +37,7 @@ check_values() {
   refuses '{replicaCount: 3}' replicaCount
   refuses '{replicas: 2}' replicas
   refuses '{storageCapacity: 10}' storageCapacity
+  refuses '{quota: 2GB}' 'such as 512Mi or 2Gi'
   refuses '{name: Main}' 'set the value `name`'
   refuses '{backup: {container: bucket}}' 'set the value `backup.provider`'
   refuses '{backup: {provider: S3}}' 'set the value `backup.container`'

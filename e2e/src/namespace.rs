@@ -78,16 +78,20 @@ fn has_own_class(manifest: &Value) -> bool {
 impl TestNamespace {
     /// Creates a namespace.
     pub async fn create(client: &Client, name: impl Into<String>) -> anyhow::Result<Self> {
-        let (client, name) = (client.clone(), name.into());
-        let namespace = serde_json::from_value(json!({"metadata": {"name": name}}))?;
+        let created = Self::existing(client, name);
+        let namespace = serde_json::from_value(json!({"metadata": {"name": created.name}}))?;
         Api::<Namespace>::all(client.clone())
             .create(&PostParams::default(), &namespace)
             .await?;
-        Ok(Self {
-            client,
-            name,
+        Ok(created)
+    }
+
+    pub fn existing(client: &Client, name: impl Into<String>) -> Self {
+        Self {
+            client: client.clone(),
+            name: name.into(),
             class: None,
-        })
+        }
     }
 
     #[must_use]

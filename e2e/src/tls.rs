@@ -1,5 +1,7 @@
 //! Certificates that the user brings.
 
+use std::time::{Duration, SystemTime};
+
 use anyhow::Context as _;
 use api::{
     names, steward,
@@ -71,6 +73,17 @@ impl TestNamespace {
 
     /// Like [`Self::certificates`], with `further` names.
     pub async fn certificates_with(&self, name: &str, etcd: &str, further: &[String]) -> anyhow::Result<()> {
+        self.certificates_for(name, etcd, further, None).await
+    }
+
+    /// Like [`Self::certificates_with`], and the server's certificate expires after its `lifetime`.
+    pub async fn certificates_for(
+        &self,
+        name: &str,
+        etcd: &str,
+        further: &[String],
+        lifetime: Option<Duration>,
+    ) -> anyhow::Result<()> {
         let ca_key = KeyPair::generate()?;
         let mut ca = CertificateParams::default();
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -94,6 +107,9 @@ impl TestNamespace {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
+        if let Some(lifetime) = lifetime {
+            leaf.not_after = (SystemTime::now() + lifetime).into();
+        }
         let leaf_key = KeyPair::generate()?;
         let issuer = Issuer::from_params(&ca, &ca_key);
         let leaf = leaf.signed_by(&leaf_key, &issuer)?;

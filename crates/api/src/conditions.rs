@@ -120,6 +120,8 @@ pub mod backup_ready {
     pub const OVERDUE: &str = "BackupOverdue";
     /// False: the leader's etcd serves, but its steward doesn't run.
     pub const STEWARD_DOWN: &str = "StewardDown";
+    /// False: the backup owner's etcd doesn't answer its steward.
+    pub const ETCD_UNREACHABLE: &str = "EtcdUnreachable";
     /// False: the spec wants encryption, and the newest backups are plain text.
     pub const NOT_ENCRYPTED: &str = "NotEncrypted";
     /// False: the newest backups lack a signature by one of today's keys.
@@ -254,6 +256,14 @@ pub mod tls_ready {
     /// False: a certificate may not be used as a server or as a client, and has to be.
     pub const USAGE_MISSING: &str = "CertificateUsageMissing";
     pub const EXPIRES_SOON: &str = "CertificateExpiresSoon";
+}
+
+/// Words by which messages name a cause that has no reason of its own, because it comes with several. druidctl chooses its
+/// advice by them, also in messages of other releases, so they never change.
+pub mod cause {
+    pub const OUT_OF_MEMORY: &str = "runs out of memory";
+    pub const PEERS_UNREACHABLE: &str = "can't connect to the peer port of";
+    pub const CLIENTS_REFUSE_CERTIFICATE: &str = "no client can connect";
 }
 
 /// Reasons that several condition types of an Etcd share.

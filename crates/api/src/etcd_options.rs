@@ -38,6 +38,14 @@ pub fn find(name: &str) -> Option<&'static EtcdOption> {
     OPTIONS.iter().find(|option| option.name == name)
 }
 
+/// The path of the field that sets this option, if it has one of its own.
+pub fn field_of(option: &str) -> Option<&'static str> {
+    WITH_FIELD
+        .iter()
+        .find(|(name, _)| *name == option)
+        .map(|(_, field)| *field)
+}
+
 /// Options that have a field of their own in the spec.
 pub const WITH_FIELD: [(&str, &str); 12] = [
     ("advertise-client-urls", "spec.etcd.additionalAdvertisedURLs"),

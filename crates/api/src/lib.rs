@@ -5,7 +5,6 @@
 //! never an error. The API server checks what is written, by the schema and the CEL rules that are part of
 //! the types.
 
-pub mod announcement;
 pub mod backup_access;
 pub mod capability;
 pub mod companion;
@@ -21,6 +20,7 @@ pub mod image;
 pub mod labels;
 pub mod member_record;
 pub mod names;
+pub mod planned;
 pub mod port;
 pub mod quantity;
 pub mod quorum;

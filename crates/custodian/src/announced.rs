@@ -1,11 +1,9 @@
-//! Decides which Warnings are deferred because Druid itself has announced the stop, as in a rollout. Pure.
+//! Defers the Warnings that a [planned change](api::planned) excuses. Pure.
 //!
 //! # Invariants
 //!
 //! - A Warning is deferred, not dropped. Its Event is published as Normal at once, and again as a Warning if the outage
 //!   outlasts its timeout, or the etcd-controller finds a fault.
-//! - `QuorumLost` is deferred only if the outage of every member that is down is explained. A planned restart must not
-//!   hide the failure of another member.
 //!
 //! The deadlines are kept in memory. After a restart, the custodian derives them again for outages that are still
 //! announced and within their timeout. It assumes that the other Warnings were published.
@@ -19,23 +17,17 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use api::{
-    announcement::{AnnouncedStop, is_close},
-    conditions::{all_members_updated, backup_ready, member as member_condition, member_summary, ready},
-    v1alpha1::{Condition, EtcdMemberSummary, EtcdStatus, MemberStatus, find_condition},
+    conditions::{backup_ready, ready},
+    planned::{Passing, RESTART_TIMEOUT, Situation, Symptom},
+    v1alpha1::{Etcd, EtcdStatus, MemberStatus, find_condition},
 };
 use jiff::Timestamp;
 
 use crate::{
     cluster::ObservedCluster,
     member::saturating_add,
-    ready::is_stopping,
     transitions::{self, Transition, event},
 };
-
-/// How long a pod or its etcd may take to restart.
-const RESTART_TIMEOUT: Duration = Duration::from_mins(5);
-/// How long a stop may take in which a database is copied or rewritten.
-const TRANSFER_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Identifies a Warning across reconciles.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +54,7 @@ impl DeferredWarnings {
                 reason: warning.reason,
                 member: warning.member.clone(),
             };
-            let announced = || change.timeout(&warning, since, &deferred);
+            let announced = || change.timeout(&warning, &deferred);
             let new = events
                 .iter_mut()
                 .find(|event| event.is_warning && event.reason == key.reason && event.member == key.member);
@@ -97,113 +89,62 @@ impl DeferredWarnings {
     }
 }
 
-/// Two successive statuses, and the objects from which the second one was made.
+/// A new status, and the objects from which it was made.
 #[derive(Clone, Copy)]
 pub(crate) struct Change<'a> {
     pub(crate) cluster: &'a ObservedCluster,
-    pub(crate) before: &'a EtcdStatus,
     pub(crate) after: &'a EtcdStatus,
     pub(crate) now: Timestamp,
 }
 
 impl Change<'_> {
-    /// How long the Warning about an outage that began at `since` is deferred. `None` if no announcement explains the
-    /// outage.
-    fn timeout(
-        self,
-        warning: &Transition,
-        since: Timestamp,
-        deferred: &BTreeMap<Key, Timestamp>,
-    ) -> Option<Duration> {
-        let members = &self.after.members;
-        let of_any_member = || {
-            let timeouts = members
-                .iter()
-                .filter_map(|member| self.stop_timeout(member, since));
-            timeouts.max()
+    /// How long a Warning is deferred. `None` if no planned change explains it.
+    fn timeout(self, warning: &Transition, deferred: &BTreeMap<Key, Timestamp>) -> Option<Duration> {
+        let members = || self.cluster.members.iter();
+        let records: Vec<_> = members()
+            .filter_map(|member| member.etcd_member.as_ref()?.0.as_ref().ok())
+            .collect();
+        let claims: Vec<_> = members().filter_map(|member| member.claim.as_deref()).collect();
+        let situation = Situation {
+            etcd: &self.etcd(),
+            records: &records,
+            claims: &claims,
+            tasks: None,
+            now: self.now,
         };
-        let is_deferred = |member: &EtcdMemberSummary| {
-            deferred.contains_key(&Key {
-                reason: event::MEMBER_NOT_READY,
-                member: Some(member.name.clone()),
-            })
-        };
-        let of_member = |member: &EtcdMemberSummary| match member.reason.as_str() {
-            // The announced stop of another member explains this: it causes an election, or leaves one of two voters
-            // without a quorum.
-            member_condition::NO_LEADER | member_condition::NO_QUORUM => of_any_member(),
-            // The kubelet's probe lags behind a short restart, whose announcement may be gone by then.
-            member_summary::CONTAINERS_NOT_READY if self.was_updating() => Some(RESTART_TIMEOUT),
-            // The order to leave is gone if scaling in was taken back.
-            member_condition::SCALED_IN => Some(TRANSFER_TIMEOUT),
-            _ => self.stop_timeout(member, since),
-        };
-        match warning.reason {
-            // Collecting into an `Option` gives `None` as soon as the outage of one member is unexplained.
-            event::QUORUM_LOST => members
-                .iter()
-                .filter(|member| member.status != MemberStatus::Ready)
-                .map(|member| of_member(member).or_else(|| is_deferred(member).then_some(RESTART_TIMEOUT)))
-                .collect::<Option<Vec<_>>>()?
-                .into_iter()
-                .max()
-                .or_else(of_any_member),
-            event::BACKUP_FAILED => {
-                let failure = find_condition(&self.after.conditions, backup_ready::TYPE)?;
-                match failure.reason.as_str() {
-                    // The members take a full snapshot when another store or new keys reach them.
-                    backup_ready::OTHER_STORE | backup_ready::NOT_ENCRYPTED | backup_ready::NOT_SIGNED => {
-                        (self.cluster.wanted_members() > 0).then_some(RESTART_TIMEOUT)
-                    }
-                    backup_ready::STEWARD_DOWN | "EtcdUnreachable" => of_any_member().or_else(|| {
-                        (self.was_updating() || members.iter().any(is_deferred)).then_some(RESTART_TIMEOUT)
-                    }),
-                    _ => None,
-                }
-            }
-            _ => of_member(
-                members
-                    .iter()
-                    .find(|member| Some(&member.name) == warning.member.as_ref())?,
-            ),
+        let timeout = |symptom| Some(situation.excuse(symptom)?.timeout);
+        if let Some(member) = &warning.member {
+            return timeout(Symptom::MemberDown(member));
         }
-    }
-
-    /// How long this member may be down if a stop of it, or of the whole cluster, was announced around the time `at`.
-    /// `None` if there is no such announcement.
-    fn stop_timeout(self, member: &EtcdMemberSummary, at: Timestamp) -> Option<Duration> {
-        let is_starting = [self.before, self.after]
-            .into_iter()
-            .filter_map(|status| find_condition(&status.conditions, ready::TYPE))
-            .any(|ready| ready.reason == ready::STARTING);
-        if is_starting || is_stopping(self.cluster) || self.cluster.etcd.recovery().is_some() {
-            return Some(TRANSFER_TIMEOUT);
-        }
-        let mut members = self.cluster.members.iter();
-        let observed = members.find(|observed| observed.name == member.name)?;
-        let record = observed.etcd_member.as_ref()?.0.as_ref().ok()?;
-        let stop = AnnouncedStop::of(self.after, record, observed.claim.as_deref(), Some(at))?;
-        Some(match stop {
-            AnnouncedStop::MembershipChange
-            | AnnouncedStop::Recovery
-            | AnnouncedStop::NewVolume
-            | AnnouncedStop::Drain => TRANSFER_TIMEOUT,
-            AnnouncedStop::Restart => RESTART_TIMEOUT,
-        })
-    }
-
-    /// Whether the members get a new template or configuration, or have just got it.
-    fn was_updating(self) -> bool {
-        let updated = |status: &EtcdStatus| {
-            find_condition(&status.conditions, all_members_updated::TYPE).is_some_and(|updated| {
-                updated.reason == all_members_updated::NOT_ALL_UPDATED || self.has_just_become_true(updated)
-            })
+        let reason = match warning.reason {
+            event::QUORUM_LOST => ready::QUORUM_LOST,
+            _ => &find_condition(&self.after.conditions, backup_ready::TYPE)?.reason,
         };
-        updated(self.before) || updated(self.after)
+        // A member's announcement may be gone before it serves again, so its deferred Warning stands in for it.
+        let is_deferred = |name: &String| deferred.keys().any(|key| key.member.as_ref() == Some(name));
+        let mut down = self
+            .after
+            .members
+            .iter()
+            .filter(|member| member.status != MemberStatus::Ready);
+        let follows_deferred = !deferred.is_empty()
+            && matches!(Passing::of(reason), Passing::Always | Passing::Outage)
+            && down.all(|member| {
+                is_deferred(&member.name) || timeout(Symptom::MemberDown(&member.name)).is_some()
+            });
+        timeout(Symptom::Reason(reason)).or(follows_deferred.then_some(RESTART_TIMEOUT))
     }
 
-    fn has_just_become_true(self, condition: &Condition) -> bool {
-        let since = condition.last_transition_time.as_ref();
-        condition.is_true() && since.is_some_and(|since| is_close(since.0, self.now))
+    /// The Etcd as it is once the new status is written.
+    fn etcd(self) -> Etcd {
+        let mut etcd = Etcd::clone(&self.cluster.etcd);
+        let (status, after) = (etcd.status.get_or_insert_default(), self.after);
+        status
+            .conditions
+            .retain(|old| find_condition(&after.conditions, &old.type_).is_none());
+        status.conditions.extend_from_slice(&after.conditions);
+        status.members.clone_from(&after.members);
+        status.replicas = after.replicas;
+        etcd
     }
 }

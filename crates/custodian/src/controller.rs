@@ -244,7 +244,6 @@ impl Reconciler for Custodian {
         };
         let change = announced::Change {
             cluster: &cluster,
-            before: &last.status,
             after: &status,
             now: clock::now(),
         };

@@ -58,7 +58,9 @@ pub(crate) fn no_alarms(members: &[AssessedMember<'_>]) -> Option<Condition> {
         .iter()
         .map(|(alarm, member)| format!("{alarm} for {member}"))
         .collect();
-    let message = format!("etcd has raised {}", list.join(", "));
+    let still_full = reported().find_map(|(_, status)| status.still_full.as_ref());
+    let cause = still_full.map(|why| format!("; {why}")).unwrap_or_default();
+    let message = format!("etcd has raised {}{cause}", list.join(", "));
     Some(Condition::new(
         no_alarms::TYPE,
         ConditionStatus::False,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::{
-    conditions::{all_members_ready, all_members_updated},
+    conditions::{all_members_ready, all_members_updated, tls_ready},
     labels::annotation,
     v1alpha1::{Etcd, LastOperationState, RollbackState},
 };
@@ -87,13 +87,20 @@ pub(crate) async fn follow(
     Ok(outcome)
 }
 
-/// Waits until the spec is carried out, or is rolled back.
+/// Waits until the spec is carried out, is rolled back, or names certificates that don't fit.
 pub(crate) async fn settle(target: &Target) -> Result<Outcome> {
     follow(target, |etcd| {
         // A hibernation needs no change to reach the members.
         let rollback = etcd.rollback().filter(|_| etcd.spec.replicas > 0);
         let failure = rollback.map(|rollback| (Outcome::Failure, rollback.message.clone()));
-        failure.or_else(|| success(target, etcd))
+        // The members keep their certificates if the new ones don't fit, so all else looks settled.
+        let tls = etcd
+            .condition(tls_ready::TYPE)
+            .filter(|tls| tls.is_false() && tls.reason != tls_ready::EXPIRES_SOON);
+        let refused = tls.filter(|_| etcd.spec.replicas > 0 && is_settled(etcd));
+        failure
+            .or_else(|| Some((Outcome::Failure, refused?.message.clone())))
+            .or_else(|| success(target, etcd))
     })
     .await
 }

@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::ffi::OsString;
+use std::{ffi::OsString, fmt::Write as _};
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use futures::{FutureExt as _, future::LocalBoxFuture};
@@ -23,7 +23,7 @@ use crate::{
 
 /// Shows and operates etcd clusters that Druid manages.
 #[derive(Debug, Parser)]
-#[command(name = "druidctl", version, propagate_version = true, args_override_self = true, after_help = AFTER_HELP)]
+#[command(name = "druidctl", version, propagate_version = true, args_override_self = true, after_help = AFTER_HELP, help_template = help_template())]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) connection: Connection,
@@ -36,6 +36,48 @@ pub(crate) struct Cli {
 
 const AFTER_HELP: &str = "Start with `druidctl status -A`, and then `druidctl status NAMESPACE/NAME`.\n\
     Exit codes: 0 success, 1 an Etcd is unhealthy or a task has failed, 2 the command couldn't run.";
+
+/// The commands as `--help` lists them, with what a newcomer needs first.
+const GROUPS: [(&str, &[&str]); 7] = [
+    ("Look", &["status", "explain", "logs", "report", "list-resources"]),
+    ("Data", &["keys", "etcdctl"]),
+    ("Backups", &["backups", "snapshot", "compact", "copy"]),
+    ("Repair", &["rewind", "restore", "recover", "replace", "rescue"]),
+    (
+        "Operate",
+        &[
+            "restart",
+            "defrag",
+            "promote",
+            "hibernate",
+            "wake",
+            "reconcile",
+            "suspend",
+            "resume",
+        ],
+    ),
+    ("Move in", &["adopt", "takeover"]),
+    (
+        "Other",
+        &["grpcurl", "component-protection", "completion", "version"],
+    ),
+];
+
+/// clap has headings for flags, but not for commands.
+fn help_template() -> String {
+    let root = Command::augment_subcommands(clap::Command::new("druidctl"));
+    let mut commands = String::new();
+    for (title, names) in GROUPS {
+        let _ = writeln!(commands, "\n {title}");
+        for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let _ = writeln!(commands, "  {:22}{about}", command.get_name());
+        }
+    }
+    format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\nCommands:{commands}\nOptions:\n{{options}}{{after-help}}"
+    )
+}
 
 #[derive(Debug, Subcommand)]
 enum Command {

@@ -61,26 +61,10 @@ pub struct Entry {
     pub reasons: Vec<String>,
     /// What comes with the reason: a condition's status, an Event's type, or a task's error code.
     pub with: Option<String>,
-    /// Each reason of an Etcd or a member must have this, because `druidctl status` may show it.
-    pub passing: Option<Passing>,
     pub meaning: Text,
     /// The next step, if anything has to be done. In its commands, `NAME` stands for the Etcd, and `MEMBER`, `POD` and
     /// `CLAIM` for a member, its pod and its volume claim.
     pub next: Option<Text>,
-}
-
-/// In which planned changes a reason comes and goes by itself. If it lasts, the etcd-controller reports an error.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Passing {
-    /// It is a fault, or is healthy.
-    Never,
-    /// Whenever pods stop, start or join.
-    Always,
-    /// In a change that stops all members.
-    Outage,
-    /// Until all members have joined a restored cluster. The usual remedy would do harm then.
-    Restore,
 }
 
 /// Sentences in Markdown, with links like `[text](../usage/tls.md)`. They are displayed for a terminal, as
@@ -120,12 +104,6 @@ pub fn all(reason: &str) -> impl Iterator<Item = (&'static Section, &'static Ent
     sections()
         .flat_map(|section| section.entries.iter().map(move |entry| (section, entry)))
         .filter(move |(_, entry)| entry.reasons.iter().any(|name| name.eq_ignore_ascii_case(reason)))
-}
-
-/// When a reason in the status of an Etcd is passing. One of a later release never is.
-pub fn passing(reason: &str) -> Passing {
-    let found = all(reason).find_map(|(_, entry)| entry.passing);
-    found.unwrap_or(Passing::Never)
 }
 
 /// The best explanation of a reason that `subject` reports in a condition of this type, or outside of conditions.

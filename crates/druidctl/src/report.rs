@@ -1,8 +1,9 @@
 //! The state of an Etcd, from its status and that of its members. Pure.
 
+mod clients;
 mod effects;
-mod planned;
 mod problems;
+mod remedies;
 #[cfg(test)]
 mod tests;
 
@@ -10,11 +11,11 @@ use std::collections::BTreeSet;
 
 use api::{
     Namespaced,
-    conditions::{
-        all_members_ready, all_members_updated, data_volumes_ready, member_fault, ready, tls_ready,
-    },
+    conditions::{all_members_ready, all_members_updated, member_fault, ready, tls_ready},
     fleet::{self, BackupState, UpdateState},
-    labels, quantity,
+    labels,
+    planned::{PlannedChange, Situation, Symptom},
+    quantity,
     v1alpha1::{
         BackupProof, ConditionStatus, Etcd, EtcdMember, EtcdOpsTask, EtcdUser, LastError, LastOperationState,
         MemberRole, MemberSnapshots, MemberStatus, find_condition,
@@ -25,7 +26,7 @@ use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::api::
 use kube::ResourceExt as _;
 use serde::Serialize;
 
-pub(crate) use self::{planned::PlannedChange, problems::Problem};
+pub(crate) use self::{clients::Clients, problems::Problem};
 use crate::{
     invocation::Invocation,
     target::{path_of, summaries},
@@ -41,6 +42,7 @@ pub(crate) struct Report {
     pub(crate) healthy: bool,
     /// Status of the condition `Ready`; `Unknown` without one.
     pub(crate) quorate: String,
+    pub(crate) clients: Clients,
     /// Members that serve, of those wanted: `2/3`.
     pub(crate) members_ready: String,
     pub(crate) leader: Option<String>,
@@ -171,7 +173,19 @@ impl Report {
                 LastOperationState::Processing | LastOperationState::Requeue
             )
         });
+        let claims: Vec<_> = claims
+            .iter()
+            .filter(|claim| claim.metadata.namespace == etcd.metadata.namespace)
+            .collect();
+        let situation = Situation {
+            etcd,
+            records: &members,
+            claims: &claims,
+            tasks: tasks.map(|_| &open[..]),
+            now,
+        };
         let mut report = Self {
+            clients: Clients::of(etcd, &problems),
             healthy: (asleep || (quorate == ConditionStatus::True && !problems::is_member_cut_off(etcd)))
                 && !problems::has_hibernation_failed(etcd)
                 && !problems.iter().any(|p| p.certain),
@@ -192,7 +206,7 @@ impl Report {
             backups_current: !asleep && fleet::are_backups_current(etcd, snapshots),
             backup_state: BackupState::of(etcd, snapshots, now),
             update_state: UpdateState::of(etcd),
-            planned_change: PlannedChange::of(etcd, &members, claims, &open, now),
+            planned_change: situation.change(),
             problems,
             warnings: problems::warnings(etcd, &members),
             quota_expected_time: quota_expected(&members, &rows).filter(|_| !asleep),
@@ -212,7 +226,8 @@ impl Report {
         };
         let near_quota = problems::near_quota(etcd, report.quota_percent(), &report.problems);
         report.warnings.extend(near_quota);
-        report.mark_expected(etcd, &members, claims);
+        remedies::sharpen(&mut report, etcd, &members);
+        report.mark_expected(situation);
         report.mark_effects(etcd);
         report
     }
@@ -224,16 +239,12 @@ impl Report {
         }
     }
 
-    fn mark_expected(&mut self, etcd: &Etcd, members: &[&EtcdMember], claims: &[PersistentVolumeClaim]) {
+    fn mark_expected(&mut self, situation: Situation<'_>) {
         let Some(change) = self.planned_change else {
             return;
         };
-        let is_expected = |reason: &str| match reason {
-            data_volumes_ready::TERMINATING => planned::explains_deleted_claims(etcd, members, claims),
-            _ => change.explains(reason, etcd),
-        };
         let all = self.problems.iter_mut().chain(&mut self.warnings);
-        for problem in all.filter(|problem| is_expected(&problem.reason)) {
+        for problem in all.filter(|problem| situation.excuse(Symptom::Reason(&problem.reason)).is_some()) {
             problem.expected = true;
             problem.next_step = Some(format!("Wait: {}.", change.description()));
         }
@@ -242,11 +253,9 @@ impl Report {
     /// Has the suggested commands reach the cluster that this report is about.
     pub(crate) fn qualified(mut self, invocation: &Invocation) -> Self {
         let all = self.problems.iter_mut().chain(&mut self.warnings);
-        for hint in all
-            .filter_map(|problem| problem.next_step.as_mut())
-            .chain([&mut self.proof_hint])
-        {
-            *hint = invocation.qualify(hint);
+        let texts = all.flat_map(|problem| problem.next_step.iter_mut().chain([&mut problem.message]));
+        for text in texts.chain([&mut self.proof_hint]) {
+            *text = invocation.qualify(text);
         }
         self
     }
@@ -265,6 +274,7 @@ impl Report {
             return Health::Changing(change);
         }
         match self.quorate.as_str() {
+            "True" if self.clients == Clients::CannotConnect => Health::Unavailable,
             "True" if self.healthy => Health::Healthy,
             "Asleep" if self.healthy => Health::Hibernated,
             "True" | "Asleep" => Health::Degraded,

@@ -4,8 +4,6 @@ mod questions;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
-
 use api::{
     conditions::{all_members_updated, policy_met},
     quantity,
@@ -172,7 +170,8 @@ pub(crate) fn details(blank: &Page, report: &Report, is_wide: bool, now: Timesta
         tone(health).of("● "),
         Tone::Strong.of(format!("{}/{}  ", report.namespace, report.name)),
         tone(health).of(health.as_str()),
-        Tone::Plain.of(format!(" · {} members serve{version}", report.members_ready)),
+        Tone::Plain.of(format!(" · {} members serve{version} · ", report.members_ready)),
+        tone(health).of(report.clients.description()),
     ]);
     if !report.members.is_empty() && health != Health::Hibernated {
         let head = [
@@ -185,9 +184,9 @@ pub(crate) fn details(blank: &Page, report: &Report, is_wide: bool, now: Timesta
     }
     add_facts(top.line(&[]), report, now);
     add_activity(&mut top, report);
-    let mut page = top.clone();
+    let (mut page, mut said) = (top.clone(), Said::default());
     for problem in &findings {
-        add_problem(&mut page, report, problem, usize::MAX);
+        add_problem(&mut page, &mut said, report, problem, usize::MAX);
     }
     for count in (1..=findings.len()).rev() {
         if is_wide || page.fits() {
@@ -336,12 +335,7 @@ fn proof(proof: &BackupProof, now: Timestamp) -> Span {
 fn add_activity(page: &mut Page, report: &Report) {
     let mut lines = Vec::new();
     if let Some(change) = report.planned_change {
-        let outage = if report.quorate == "False" {
-            "; clients aren't served now"
-        } else {
-            ""
-        };
-        lines.push(format!("{}{outage}", change.description()));
+        lines.push(change.description().to_owned());
     }
     lines.extend(report.operation.clone());
     if lines.len() == 1 {
@@ -373,7 +367,24 @@ fn add_activity(page: &mut Page, report: &Report) {
     }
 }
 
-fn add_problem(page: &mut Page, report: &Report, problem: &Problem, max_lines: usize) {
+/// The texts that a screen has already. A cause is passed on from a member to an error, and from there to a condition, each
+/// time with other words before it.
+#[derive(Default)]
+struct Said(Vec<String>);
+
+impl Said {
+    /// Returns whether the text says something new, and remembers it.
+    fn add(&mut self, text: &str) -> bool {
+        /// A text that ends with so many of the same bytes as an earlier one has the same cause.
+        const SAME_END: usize = 100;
+        let end = &text[text.floor_char_boundary(text.len().saturating_sub(SAME_END))..];
+        let is_new = self.0.iter().all(|earlier| !earlier.contains(end));
+        self.0.push(text.to_owned());
+        is_new
+    }
+}
+
+fn add_problem(page: &mut Page, said: &mut Said, report: &Report, problem: &Problem, max_lines: usize) {
     let (mark, tone) = if problem.certain {
         ('✗', Tone::Bad)
     } else {
@@ -383,7 +394,7 @@ fn add_problem(page: &mut Page, report: &Report, problem: &Problem, max_lines: u
         tone.of(format!("{mark} {}", problem.reason)),
         Tone::Faint.of(format!("  {}", report.origin(problem))),
     ]);
-    let (instances, mut shown) = (report.instances(problem), BTreeSet::new());
+    let instances = report.instances(problem);
     let differ = instances.iter().any(|other| other.message != problem.message);
     for one in instances.iter().filter(|one| !one.message.is_empty()) {
         let message = if differ && report.is_of_member(one) {
@@ -391,20 +402,21 @@ fn add_problem(page: &mut Page, report: &Report, problem: &Problem, max_lines: u
         } else {
             one.message.clone()
         };
-        if shown.insert(message.clone()) {
+        if said.add(&message) {
             page.excerpt(&[Tone::Plain.of("  ")], &Tone::Plain.of(message), max_lines);
         }
     }
     for next in instances.iter().filter_map(|one| one.next_step.as_ref()) {
-        if shown.insert(next.clone()) {
+        if said.add(next) {
             page.paragraph(&[Tone::Advice.of("  → ")], &Tone::Advice.of(next));
         }
     }
 }
 
 fn add_shortened(page: &mut Page, report: &Report, shown: &[&Problem], named: &[&Problem]) {
+    let mut said = Said::default();
     for problem in shown {
-        add_problem(page, report, problem, 2);
+        add_problem(page, &mut said, report, problem, 2);
     }
     page.line(&[]);
     let reasons: Vec<_> = named.iter().map(|problem| problem.reason.as_str()).collect();

@@ -198,7 +198,7 @@ fn may_lack_final_snapshot(ctx: StepContext<'_>, etcd: &Etcd) -> bool {
 pub(crate) async fn report_error(context: &Context, etcd: &Etcd, code: &str, description: &str) {
     let mut reported = etcd.status.iter().flat_map(|status| &status.last_errors);
     if reported.all(|error| error.description != description) {
-        let events = context.events.apart();
+        let events = &context.events;
         events.warning(etcd, "Reconcile", code, description).await;
     }
 }

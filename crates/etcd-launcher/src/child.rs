@@ -23,6 +23,7 @@ use tracing::{error, info, warn};
 use crate::{
     etcd_log,
     exit_record::{ExitRecord, ExitState},
+    memory::oom_kills,
     watchdog::Watchdog,
 };
 
@@ -35,6 +36,7 @@ pub(crate) struct Cause {
     /// The fatal error in its log.
     pub(crate) error: Option<String>,
     pub(crate) hung: bool,
+    pub(crate) out_of_memory: bool,
 }
 
 /// A running etcd.
@@ -50,6 +52,8 @@ pub(crate) struct Etcd {
     /// Receives the signals that the watchdog wants sent to a hung etcd.
     watchdog: mpsc::UnboundedReceiver<Signal>,
     hung: bool,
+    /// The container's counter before etcd was started.
+    oom_kills: Option<u64>,
 }
 
 impl Etcd {
@@ -63,6 +67,7 @@ impl Etcd {
         watchdog: Watchdog,
     ) -> io::Result<Self> {
         ExitRecord::write_running(volume)?;
+        let oom_kills = oom_kills();
         let (log, stderr) = io::pipe()?;
         let child = Command::new(binary)
             .arg("--config-file")
@@ -84,6 +89,7 @@ impl Etcd {
             log_end,
             watchdog: watchdog.watch(Pid::from_raw(pid)),
             hung: false,
+            oom_kills,
         })
     }
 
@@ -136,6 +142,7 @@ impl Etcd {
         Cause {
             error: error.ok().and_then(|error| error.ok()?),
             hung: self.hung,
+            out_of_memory: self.oom_kills.is_some() && oom_kills() > self.oom_kills,
         }
     }
 

@@ -332,6 +332,7 @@ fn exited(record: &ExitRecord, cause: Cause) -> Event {
     Event::Exited(Exited {
         error: cause.error.unwrap_or_default(),
         hung: cause.hung,
+        out_of_memory: cause.out_of_memory,
         exit_code: record.exit_code.unwrap_or_default(),
         signal: record.signal.unwrap_or_default(),
         clean: record.is_clean(),

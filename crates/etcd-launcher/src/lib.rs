@@ -14,6 +14,7 @@ pub mod exit_record;
 pub mod files;
 pub mod install;
 pub mod launcher;
+mod memory;
 mod metrics;
 pub mod preflight;
 pub mod probes;

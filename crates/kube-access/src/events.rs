@@ -1,6 +1,10 @@
 //! Publishes Kubernetes Events. An Event that can't be written is only logged: it must not fail a reconcile.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{
@@ -11,23 +15,37 @@ use tracing::warn;
 
 /// The API server rejects longer notes.
 const MAX_NOTE_BYTES: usize = 1024;
-/// kube's `Recorder` keeps each Event for six minutes, to count its repetitions, and scans them all whenever it publishes one. In
-/// a large fleet that takes unbounded memory and quadratic time, so a recorder is replaced after so many Events. The next
-/// repetition of an earlier Event then becomes an Event of its own.
-const EVENTS_PER_RECORDER: usize = 2048;
+/// A recorder is remembered for each note. In a large fleet that would take unbounded memory, so all are forgotten after so
+/// many Events. The next repetition of an earlier Event then becomes an Event of its own.
+const REMEMBERED_EVENTS: usize = 2048;
+/// How many notes an object may get for one reason within [`SERIES_TIME`], each as an Event of its own. An error whose text
+/// differs at each retry must not flood the API server.
+const MAX_NOTES: usize = 16;
+const SERIES_TIME: Duration = Duration::from_mins(10);
 
 /// Publishes Events with one controller as their reporter.
+///
+/// kube's `Recorder` counts Events that differ only in their notes as one, and shows the first note. So each note gets a
+/// recorder of its own, and only an Event with the same note is a repetition.
 #[derive(Clone)]
 pub struct Events {
     client: Client,
     reporter: Reporter,
-    current: Arc<Mutex<Option<CurrentRecorder>>>,
+    remembered: Arc<Mutex<Remembered>>,
     related: Option<ObjectReference>,
 }
 
-struct CurrentRecorder {
-    recorder: Recorder,
+#[derive(Default)]
+struct Remembered {
+    /// By the object's UID and the reason.
+    series: HashMap<(Option<String>, String), Series>,
     published: usize,
+}
+
+struct Series {
+    began: Instant,
+    /// By the note. `None` stands for all notes beyond [`MAX_NOTES`].
+    recorders: HashMap<Option<String>, Recorder>,
 }
 
 impl std::fmt::Debug for Events {
@@ -44,27 +62,17 @@ impl Events {
             instance: Some(instance.to_owned()),
         };
         Self {
-            current: Arc::default(),
+            remembered: Arc::default(),
             client,
             reporter,
             related: None,
         }
     }
 
-    /// A publisher of Events that also concern another object. Kubernetes counts Events that differ only in
-    /// their notes as one, with the first note: the other object keeps them apart.
+    /// A publisher of Events that also concern another object.
     pub fn related_to(&self, other: ObjectReference) -> Self {
         Self {
             related: Some(other),
-            ..self.clone()
-        }
-    }
-
-    /// A publisher whose Events don't count as repetitions of earlier ones, so that each shows its own note. For callers that
-    /// only publish changes.
-    pub fn apart(&self) -> Self {
-        Self {
-            current: Arc::default(),
             ..self.clone()
         }
     }
@@ -91,6 +99,8 @@ impl Events {
     where
         K: Resource<DynamicType = ()> + Sync,
     {
+        let object = object.object_ref(&());
+        let recorder = self.recorder(&object, reason, &mut note);
         note.truncate(note.floor_char_boundary(MAX_NOTE_BYTES));
         let event = Event {
             type_,
@@ -99,21 +109,40 @@ impl Events {
             action: action.to_owned(),
             secondary: self.related.clone(),
         };
-        if let Err(error) = self.recorder().publish(&event, &object.object_ref(&())).await {
+        if let Err(error) = recorder.publish(&event, &object).await {
             warn!(reason, %error, "failed to publish an event");
         }
     }
 
-    /// The recorder for the next Event.
-    fn recorder(&self) -> Recorder {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        current.take_if(|current| current.published == EVENTS_PER_RECORDER);
-        let current = current.get_or_insert_with(|| CurrentRecorder {
-            recorder: Recorder::new(self.client.clone(), self.reporter.clone()),
-            published: 0,
-        });
-        current.published += 1;
-        current.recorder.clone()
+    /// The recorder for an Event. If that is shared by several notes, `note` is changed to say so.
+    fn recorder(&self, object: &ObjectReference, reason: &str, note: &mut String) -> Recorder {
+        let mut remembered = self.remembered.lock().unwrap_or_else(PoisonError::into_inner);
+        if remembered.published == REMEMBERED_EVENTS {
+            *remembered = Remembered::default();
+        }
+        remembered.published += 1;
+        let series = remembered
+            .series
+            .entry((object.uid.clone(), reason.to_owned()))
+            .or_insert_with(|| Series {
+                began: Instant::now(),
+                recorders: HashMap::new(),
+            });
+        let mut key = Some(note.clone());
+        if series.recorders.len() >= MAX_NOTES && !series.recorders.contains_key(&key) {
+            if series.began.elapsed() < SERIES_TIME {
+                key = None;
+                note.insert_str(
+                    0,
+                    "further Events with this reason are counted here, of which the first says: ",
+                );
+            } else {
+                series.began = Instant::now();
+                series.recorders.clear();
+            }
+        }
+        let new = || Recorder::new(self.client.clone(), self.reporter.clone());
+        series.recorders.entry(key).or_insert_with(new).clone()
     }
 }
 
@@ -125,13 +154,12 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn repetitions_are_counted_but_only_so_many_events_are_remembered() {
+    /// Publishes an Event for each note, and returns the numbers of those that weren't counted as repetitions.
+    async fn created(notes: impl Iterator<Item = String>) -> Vec<usize> {
         let (service, mut server) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let events = Events::new(Client::new(service, "default"), "test", "test");
-        let object = ConfigMap::default();
-        let mut created = Vec::new();
-        for number in 0..EVENTS_PER_RECORDER + 2 {
+        let (object, mut created) = (ConfigMap::default(), Vec::new());
+        for (number, note) in notes.enumerate() {
             // The API server answers with the Event.
             let answer = async {
                 let (request, send) = server.next_request().await.unwrap();
@@ -139,11 +167,23 @@ mod tests {
                 send.send_response(Response::new(request.into_body()));
                 method
             };
-            let ((), method) = tokio::join!(events.normal(&object, "Test", "Tested", "again"), answer);
-            if method == Method::POST {
-                created.push(number);
-            }
+            let ((), method) = tokio::join!(events.normal(&object, "Test", "Tested", note), answer);
+            created.extend((method == Method::POST).then_some(number));
         }
-        assert_eq!(created, [0, EVENTS_PER_RECORDER]);
+        created
+    }
+
+    #[tokio::test]
+    async fn repetitions_are_counted_but_only_so_many_events_are_remembered() {
+        let notes = std::iter::repeat_n("again".to_owned(), REMEMBERED_EVENTS + 2);
+        assert_eq!(created(notes).await, [0, REMEMBERED_EVENTS]);
+    }
+
+    #[tokio::test]
+    async fn another_note_is_another_event_until_there_are_too_many() {
+        let notes = ["task a", "task b", "task a"].map(str::to_owned);
+        assert_eq!(created(notes.into_iter()).await, [0, 1]);
+        let attempts = (0..100).map(|attempt| format!("attempt {attempt}"));
+        assert_eq!(created(attempts).await.len(), MAX_NOTES + 1);
     }
 }

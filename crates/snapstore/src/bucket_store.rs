@@ -92,7 +92,10 @@ impl<C: BucketClient> ObjectStore for BucketStore<C> {
             Some(_) => Paths::all(),
             None => paths.below(&self.location.prefix),
         };
-        let objects = client.list(&self.location, &keys).await?;
+        let objects = client
+            .list(&self.location, &keys)
+            .await
+            .map_err(Error::for_bucket)?;
         if objects.is_empty() && self.has_leading_slash && paths.contains("v1/") {
             self.check_keys_with_slash(&client).await?;
         }

@@ -1,70 +1,14 @@
 //! The configuration of a store, except its credentials, which each provider reads itself.
 
-use std::{fmt, str::FromStr};
+pub use user_input::store_provider::StoreProvider as Provider;
 
 use crate::{
     content::SizeLimit,
     encryption::Encryption,
     environment::Environment,
-    error::{Error, Result, invalid},
+    error::{Result, invalid},
     retry::RetryPolicy,
 };
-
-/// A storage provider.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Provider {
-    Local,
-    S3,
-    Gcs,
-    Azure,
-    Swift,
-    Oss,
-    /// Dell EMC ECS, with its S3 API.
-    Ecs,
-    /// OpenShift Container Storage, with its S3 API.
-    Ocs,
-}
-
-impl Provider {
-    /// The name in etcd-backup-restore.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Local => "Local",
-            Self::S3 => "S3",
-            Self::Gcs => "GCS",
-            Self::Azure => "ABS",
-            Self::Swift => "Swift",
-            Self::Oss => "OSS",
-            Self::Ecs => "ECS",
-            Self::Ocs => "OCS",
-        }
-    }
-}
-
-impl fmt::Display for Provider {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl FromStr for Provider {
-    type Err = Error;
-
-    /// Accepts the names of etcd-backup-restore and the infrastructure names of `spec.backup.store.provider`.
-    fn from_str(text: &str) -> Result<Self> {
-        Ok(match text.to_lowercase().as_str() {
-            "local" => Self::Local,
-            "s3" | "aws" | "stackit" => Self::S3,
-            "gcs" | "gcp" => Self::Gcs,
-            "abs" | "azure" => Self::Azure,
-            "swift" | "openstack" => Self::Swift,
-            "oss" | "alicloud" => Self::Oss,
-            "ecs" | "dell" => Self::Ecs,
-            "ocs" | "openshift" => Self::Ocs,
-            _ => return Err(invalid(format!("unsupported storage provider {text:?}"))),
-        })
-    }
-}
 
 /// What a process uses a store for. Decides the prefix of the store's environment variables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]

@@ -249,7 +249,11 @@ impl Error {
     pub(crate) fn has_stale_credentials(&self) -> bool {
         matches!(
             self.0.code.as_str(),
-            "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired" | "InvalidAccessKeyId"
+            "ExpiredToken"
+                | "InvalidToken"
+                | "TokenRefreshRequired"
+                | "InvalidAccessKeyId"
+                | "XAdminUserNotFound"
         )
     }
 

@@ -47,7 +47,7 @@ impl StoreConfig {
                 s3::Client::credential_files(self)
             }
             Provider::Gcs => gcs::Client::credential_files(self),
-            Provider::Azure => azure::Client::credential_files(self),
+            Provider::Abs => azure::Client::credential_files(self),
             Provider::Swift => swift::Client::credential_files(self),
         }
     }
@@ -60,7 +60,7 @@ impl StoreConfig {
                 Arc::new(BucketStore::open(self, files, s3::Client::new)?)
             }
             Provider::Gcs => Arc::new(BucketStore::open(self, files, gcs::Client::new)?),
-            Provider::Azure => Arc::new(BucketStore::open(self, files, azure::Client::new)?),
+            Provider::Abs => Arc::new(BucketStore::open(self, files, azure::Client::new)?),
             Provider::Swift => Arc::new(BucketStore::open(self, files, swift::Client::new)?),
         })
     }
@@ -78,7 +78,7 @@ mod tests {
         for (provider, variable) in [
             (Provider::S3, "AWS_APPLICATION_CREDENTIALS"),
             (Provider::Gcs, "GOOGLE_APPLICATION_CREDENTIALS"),
-            (Provider::Azure, "AZURE_APPLICATION_CREDENTIALS"),
+            (Provider::Abs, "AZURE_APPLICATION_CREDENTIALS"),
             (Provider::Swift, "OPENSTACK_APPLICATION_CREDENTIALS"),
         ] {
             // The Etcd or the pod names the Secret, which is either not mounted or missing.

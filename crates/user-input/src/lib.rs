@@ -1,6 +1,7 @@
-//! Reads what people type and save: durations in manifests, durations and times in flags, and text and keys in files.
+//! Reads what people type and save: durations and providers of stores in manifests, durations and times in flags, and text and keys in files.
 
 pub mod go_duration;
 pub mod limits;
 pub mod saved_text;
+pub mod store_provider;
 pub mod time_flags;

@@ -89,9 +89,9 @@ async fn deleting_install_yaml_deletes_no_etcd_even_at_the_second_attempt() -> R
             .kubectl(&format!("{verb} -f {}", file.path().display()))
             .await
     };
-    of_file("apply").await?;
-    // The namespace of Druid is a part of the file.
+    // This namespace is a part of the file too.
     let ns = TestNamespace::create(&plane.api.client().await?, "druid-system").await?;
+    of_file("apply").await?;
     ns.apply::<Etcd>(&etcd("t1", 1, &json!({}))).await?;
     let dry_run = "delete crd etcds.druid.gardener.cloud --dry-run=server";
     eventually(async || expect_error(plane.kubectl(dry_run).await, "it stays when Druid is removed")).await?;

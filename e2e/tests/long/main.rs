@@ -12,6 +12,7 @@ mod etcd_druid_fields;
 mod existing_data;
 mod file_systems;
 mod idle_callers;
+mod incidents;
 mod installation_ca;
 mod interruptions;
 mod issuers;

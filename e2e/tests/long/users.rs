@@ -100,7 +100,10 @@ async fn start_api_server(secret: &Path, url: &str, name: &str) -> Result<(ApiSe
         "--etcd-compaction-interval=0".to_owned(),
     ];
     let server = ApiServer::start_on(url.to_owned(), &[&files[..], &others].concat()).await?;
-    let guest = TestNamespace::create(&server.client().await?, "guest").await?;
+    let client = server.client().await?;
+    // A server that is started again finds its namespace.
+    let created = TestNamespace::create(&client, "guest").await;
+    let guest = created.unwrap_or_else(|_| TestNamespace::existing(&client, "guest"));
     Ok((server, guest))
 }
 

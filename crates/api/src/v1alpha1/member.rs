@@ -142,6 +142,9 @@ pub struct EtcdMemberStatus {
     pub db_size_in_use: Option<Quantity>,
     /// About when the database reaches its quota if it keeps growing as it does. Unset if that isn't within a week.
     pub quota_expected_at: Option<Time>,
+    /// Why the alarm `NOSPACE` stays, once this member's steward has tried in vain to make room.
+    #[schemars(length(max = 1024))]
+    pub still_full: Option<String>,
     /// Alarms that etcd has raised for this member.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]

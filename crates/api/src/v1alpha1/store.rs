@@ -1,11 +1,10 @@
 //! Where backups are kept.
 
-use std::str::FromStr;
-
-use kube::KubeSchema;
+use kube::{KubeSchema, core::Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
+pub use user_input::store_provider::{StoreProvider, UnknownStoreProvider};
 
 use crate::{open_enum::open_enum, schema::object_name, tolerant::null_as_default};
 
@@ -73,10 +72,7 @@ pub struct StoreSpec {
     /// Backups are off while it is unset or empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
-    #[x_kube(validation = Rule::new(
-        "self in ['', 'S3', 's3', 'aws', 'stackit', 'ABS', 'abs', 'azure', 'GCS', 'gcs', 'gcp', 'Swift', 'swift', \
-          'openstack', 'OSS', 'oss', 'alicloud', 'ECS', 'ecs', 'dell', 'OCS', 'ocs', 'openshift', 'Local', 'local']"
-    ).message("unknown provider: use S3, ABS, GCS, Swift, OSS, ECS, OCS or Local"))]
+    #[x_kube(validation = known_provider())]
     pub provider: Option<String>,
     /// Secret with the store's credentials. Without one the pod's own identity is used (workload identity);
     /// provider `ECS` needs one.
@@ -103,67 +99,14 @@ open_enum! {
     }
 }
 
-/// A kind of object store.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum StoreProvider {
-    S3,
-    Abs,
-    Gcs,
-    Swift,
-    Oss,
-    Ecs,
-    Ocs,
-    Local,
-}
-
-/// The provider isn't supported.
-#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("unsupported storage provider {0:?}: use S3, ABS, GCS, Swift, OSS, ECS, OCS or Local")]
-pub struct UnknownStoreProvider(pub String);
-
-/// Every accepted spelling.
-const PROVIDERS: [(StoreProvider, &[&str]); 8] = [
-    (StoreProvider::S3, &["S3", "s3", "aws", "stackit"]),
-    (StoreProvider::Abs, &["ABS", "abs", "azure"]),
-    (StoreProvider::Gcs, &["GCS", "gcs", "gcp"]),
-    (StoreProvider::Swift, &["Swift", "swift", "openstack"]),
-    (StoreProvider::Oss, &["OSS", "oss", "alicloud"]),
-    (StoreProvider::Ecs, &["ECS", "ecs", "dell"]),
-    (StoreProvider::Ocs, &["OCS", "ocs", "openshift"]),
-    (StoreProvider::Local, &["Local", "local"]),
-];
-
-impl FromStr for StoreProvider {
-    type Err = UnknownStoreProvider;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let known = PROVIDERS.iter().find(|(_, spellings)| spellings.contains(&text));
-        known
-            .map(|(provider, _)| *provider)
-            .ok_or_else(|| UnknownStoreProvider(text.to_owned()))
-    }
-}
-
-impl StoreProvider {
-    /// The provider's canonical spelling, which the steward's `--store-provider` takes.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::S3 => "S3",
-            Self::Abs => "ABS",
-            Self::Gcs => "GCS",
-            Self::Swift => "Swift",
-            Self::Oss => "OSS",
-            Self::Ecs => "ECS",
-            Self::Ocs => "OCS",
-            Self::Local => "Local",
-        }
-    }
-}
-
-impl std::fmt::Display for StoreProvider {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(self.as_str())
-    }
+fn known_provider() -> Rule {
+    let spellings: Vec<_> = [""]
+        .into_iter()
+        .chain(StoreProvider::spellings())
+        .map(|text| format!("'{text}'"))
+        .collect();
+    let message = format!("unknown provider: use {}", StoreProvider::choices());
+    Rule::new(format!("self in [{}]", spellings.join(", "))).message(message.as_str())
 }
 
 impl StoreSpec {
@@ -211,35 +154,15 @@ impl StoreSpec {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     #[test]
-    fn schema_and_parser_accept_the_same_providers() {
-        let schema = serde_json::to_value(schemars::schema_for!(StoreSpec)).unwrap();
-        let rule = schema["properties"]["provider"]["x-kubernetes-validations"][0]["rule"]
-            .as_str()
-            .unwrap();
-        let in_schema: BTreeSet<&str> = rule
-            .split('\'')
-            .skip(1)
-            .step_by(2)
-            .filter(|text| !text.is_empty())
-            .collect();
-        let in_parser: BTreeSet<&str> = PROVIDERS
-            .iter()
-            .flat_map(|(_, spellings)| *spellings)
-            .copied()
-            .collect();
-        assert_eq!(in_schema, in_parser);
-        for (provider, spellings) in PROVIDERS {
-            assert!(spellings.contains(&provider.as_str()), "{provider}");
-            assert!(
-                spellings.iter().all(|text| text.parse() == Ok(provider)),
-                "{provider}"
-            );
-        }
+    fn the_chart_offers_each_provider() {
+        let schema = include_str!("../../../../deploy/helm/etcd-cluster/values.schema.json");
+        let choices = StoreProvider::choices()
+            .replace(" or ", ", ")
+            .replace(", ", r#"", ""#);
+        assert!(schema.contains(&format!(r#"["", "{choices}"]"#)), "{choices}");
     }
 
     #[test]

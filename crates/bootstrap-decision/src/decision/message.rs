@@ -101,7 +101,7 @@ impl fmt::Display for RefusalReason {
             Self::DataOfOtherCluster => {
                 "the data directory belongs to another cluster than the one that this Etcd has recorded; \
                  etcd wasn't started on it. Mount the right volume; or, if this data is the right one, \
-                 recover from it with `druidctl recover`, or, without Kubernetes, delete identity.json on the volume"
+                 choose it in a recovery, or, without Kubernetes, delete identity.json on the volume"
             }
             Self::DataAhead => {
                 "this member has committed entries that a quorum of the others doesn't have: their volumes \
@@ -113,7 +113,7 @@ impl fmt::Display for RefusalReason {
                 "the volume was put back to an earlier state: this member has acknowledged entries that its \
                  log doesn't contain any more. Nothing was changed. Mount its newest volume; or start the \
                  others: once they have a quorum, this member rejoins them. If all of that is lost, choose \
-                 among the older data and the backups with `druidctl recover`"
+                 among the older data and the backups in a recovery"
             }
             Self::DataLost => {
                 "this cluster has formed before, the data of all its members is gone, and there is no \
@@ -126,7 +126,7 @@ impl fmt::Display for RefusalReason {
             }
             Self::DataCorrupt => {
                 "no member has usable data, at least one data directory is damaged, and there is no backup. \
-                 If only its log is damaged, `druidctl recover` offers its database; without Kubernetes, run \
+                 If only its log is damaged, a recovery offers its database; without Kubernetes, run \
                  `etcd-steward restore --db <data directory>/member/snap/db --skip-hash-check`. Or, to start empty, move \
                  it away and delete the EtcdMembers of this Etcd, or, without Kubernetes, identity.json on the volumes"
             }

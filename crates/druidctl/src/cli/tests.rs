@@ -57,6 +57,20 @@ fn reference_is_up_to_date() {
 }
 
 #[test]
+fn each_command_is_in_one_group() {
+    let root = Cli::command();
+    let shown = root.get_subcommands().filter(|command| !command.is_hide_set());
+    let mut shown: Vec<_> = shown.map(clap::Command::get_name).collect();
+    let mut grouped: Vec<_> = super::GROUPS
+        .iter()
+        .flat_map(|(_, names)| names.iter().copied())
+        .collect();
+    shown.sort_unstable();
+    grouped.sort_unstable();
+    assert_eq!(grouped, shown);
+}
+
+#[test]
 fn the_guide_shows_real_screens() {
     let guide = fs::read_to_string(GUIDE).unwrap().replace("\n   ", "\n");
     let real = examples().map(|(_, cluster)| screen_of(&cluster));

@@ -1,4 +1,7 @@
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use super::*;
 use crate::{cli::Cli, testing::healthy};
@@ -67,6 +70,38 @@ fn each_command_in_a_message_can_be_pasted() {
         }
     }
     assert!(count > 15, "{count}");
+}
+
+fn sources(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let paths = paths.filter(|path| !path.ends_with("tests") && !path.ends_with("tests.rs"));
+    let below = |path: PathBuf| if path.is_dir() { sources(&path) } else { vec![path] };
+    paths
+        .flat_map(below)
+        .filter(|path| path.extension().is_some_and(|extension| extension == "rs"))
+        .collect()
+}
+
+/// `kubectl describe` shows these messages as they are, so their commands need the namespace and the name.
+#[test]
+fn each_command_in_a_message_of_another_program_can_be_pasted() {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let mut count = 0;
+    for file in sources(crates).iter().filter(|file| {
+        !file.starts_with(crates.join("druidctl")) && !file.starts_with(crates.join("api/src/bin"))
+    }) {
+        let source = fs::read_to_string(file).unwrap();
+        let code = source.lines().take_while(|line| *line != "mod tests {");
+        for line in code.filter(|line| line.contains('`') && !line.trim_start().starts_with("//")) {
+            let literals: Vec<_> = line.split(['{', '}']).step_by(2).collect();
+            count += assert_can_be_pasted(
+                &literals
+                    .join("shop/main")
+                    .replace("shop/main/shop/main", "shop/main"),
+            );
+        }
+    }
+    assert!(count > 5, "{count}");
 }
 
 #[test]

@@ -10,56 +10,45 @@ sections:
   entries:
   - reasons: [Quorate]
     with: "True"
-    passing: never
     meaning: A majority serves.
   - reasons: [QuorumLost]
     with: "False"
-    passing: outage
     meaning: The cluster had a quorum, and no majority serves, so writes fail. The message names the members that don't serve, with reasons.
     next: Bring back enough members with their volumes. If they are lost for good, run `druidctl recover NAME` to [recover the cluster](../usage/recovery.md).
   - reasons: [ClientTLSMismatch]
     with: "False"
-    passing: never
     meaning: "A majority serves, but with TLS for clients although the spec has none, or the reverse, and the members can't change that: the newest spec isn't reconciled, or a member refuses its configuration."
     next: The message shows why. Correct the spec, or revert the change.
   - reasons: [Starting]
     with: "False"
-    passing: always
     meaning: The cluster forms or wakes up.
     next: Wait. A fault replaces this reason within a minute.
   - reasons: [Corrupt]
     with: "False"
-    passing: never
     meaning: etcd has raised this alarm, and all members fail their probes.
     next: Wait until the member that differs is replaced. A single member has to be [restored](../reference/conditions.md#alarms).
   - reasons: [NoEndpoints]
     with: "False"
-    passing: outage
     meaning: Members may serve, but no pod is ready, so the client Service leads to none.
     next: See `status.lastErrors`, and the nodes.
   - reasons: [Stopping]
     with: "False"
-    passing: always
     meaning: The Etcd is about to hibernate, is being deleted, or a task [rewinds](../usage/rewind.md) it.
     next: See `status.lastOperation`, or the task in `status.recovery`.
   - reasons: [NoMembersInStatus]
     with: Unknown
-    passing: always
     meaning: A pod is ready, but no member has reported yet.
     next: Wait. If this persists, check that the stewards reach the API server.
   - reasons: [Undecodable]
     with: Unknown
-    passing: never
     meaning: This version can't decode the Etcd, and does nothing for it. Its members keep running and taking backups. Apart from Ready and AllMembersReady, the status is the last one before.
     next: Correct the field that the message describes, or update Druid.
   - reasons: [MemberStatusStale]
     with: Unknown
-    passing: never
     meaning: Because of old heartbeats, it isn't known whether a majority serves.
     next: Check the stewards and the API server. etcd itself may be healthy.
   - reasons: [NotChecked]
     with: Inactive
-    passing: always
     meaning: The Etcd hibernates. Its other conditions keep their status, and have this reason too. Those on backups do so only while the store and the keys stay the same. With the status Unknown, no controller has reported on a new Etcd or EtcdUser yet.
     next: To start a hibernated cluster, run `druidctl wake NAME`.
 
@@ -76,11 +65,9 @@ sections:
   entries:
   - reasons: [AllMembersReady]
     with: "True"
-    passing: never
     meaning: Every desired member serves.
   - reasons: [NotAllMembersReady]
     with: "False"
-    passing: always
     meaning: At least one member doesn't serve, or doesn't exist.
     next: See the reason of the member in the message.
 
@@ -91,21 +78,17 @@ sections:
   entries:
   - reasons: [AllMembersUpdated]
     with: "True"
-    passing: never
     meaning: Every pod has the newest template, and every etcd runs with the newest configuration.
   - reasons: [NotAllMembersUpdated]
     with: "False"
-    passing: always
     meaning: The newest spec isn't reconciled yet, pods are being [replaced](../usage/rollouts.md), the members in the message haven't restarted their etcd yet, or not all members run the version of etcd in the spec.
     next: Wait. If nothing moves, [find what holds the change up](../troubleshooting.md#a-change-has-no-effect).
   - reasons: [UpdatePending]
     with: "False"
-    passing: never
     meaning: Only Druid itself was updated, and the pods aren't replaced yet.
     next: Nothing has to be done. See [when pods are updated](../usage/rollouts.md#choose-when-druid-updates-the-pods).
   - reasons: [StatefulSetNotFound]
     with: Unknown
-    passing: always
     meaning: The StatefulSet doesn't exist.
     next: Check whether the etcd-controller is running.
 
@@ -116,61 +99,49 @@ sections:
   entries:
   - reasons: [BackupSucceeded]
     with: "True"
-    passing: never
     meaning: All backups that are due are stored. The message names the newest ones, and the time of the next full snapshot.
   - reasons: [BackupPending]
     with: Unknown
-    passing: always
     meaning: The first full snapshot isn't stored yet, or the first one after the Etcd was scaled up from 0. Or the etcd-controller hasn't read the Secrets with the keys yet.
     next: Wait until the time in the message.
   - reasons: [NotEncrypted]
     with: "False"
-    passing: never
     meaning: The newest backups are plain text, because they or the backup owner's pod are older than `spec.backup.encryption`.
     next: Wake the Etcd up if it hibernates, and wait until its pods are replaced. `druidctl status NAME` shows what holds that up, such as a missing Secret.
   - reasons: [OtherStore]
     with: "False"
-    passing: never
     meaning: The newest backups are in another store than the one that the spec and its Secret name. A restore wouldn't find them.
     next: Keep the volumes. A running cluster stores a full snapshot when the change reaches its pods. If it hibernates, take the change back, or run `druidctl wake NAME`.
   - reasons: [EncryptionKeyMissing, NotSigned]
     with: "False"
-    passing: never
     meaning: The newest backups need a key that the Secret of `spec.backup.encryption` or `spec.backup.signing` doesn't have, or they lack a required signature. A restore would refuse them.
     next: Keep the volumes. A running cluster stores a full snapshot when a new key reaches its pods. If it hibernates, put the old key back, or run `druidctl wake NAME`.
   - reasons: [CredentialsUnavailable]
     with: "False"
-    passing: never
     meaning: The Secret that the store names is missing or can't be used, so a restore couldn't open the store.
     next: Keep the volumes, and create the Secret with [the provider's keys](../reference/stores.md#secrets).
   - reasons: [LockedOut]
     with: "False"
-    passing: never
     meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
     next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart. If Druid refuses that, set `spec.etcd.authSecretRef`."
   - reasons: [StewardDown]
     with: "False"
-    passing: always
     meaning: The leader's etcd serves, but its steward doesn't run.
     next: See `status.lastErrors`, and `druidctl logs NAME --previous -c etcd-steward`.
   - reasons: [BackupOverdue]
     with: "False"
-    passing: never
     meaning: There is no full snapshot, a full snapshot is overdue, or recent changes aren't known to be stored.
     next: Check the EtcdMember of the leader, and the log of its steward. During a join, a member of this Etcd has to lead.
   - reasons: [CompactionFailed]
     with: "False"
-    passing: never
     meaning: A Job couldn't compact the backups, so they may not restore either.
     next: Read the message of the condition LastSnapshotCompactionSucceeded.
   - reasons: [BackupFailed]
     with: "False"
-    passing: never
     meaning: The backup owner reports that backups fail, but names no reason.
     next: Check the log of the leader's steward.
   - reasons: [Unknown]
     with: Unknown
-    passing: never
     meaning: The provider, the schedule or a duration in the spec is invalid.
     next: Correct the spec.
 
@@ -181,21 +152,17 @@ sections:
   entries:
   - reasons: [NoAlarms]
     with: "True"
-    passing: never
     meaning: etcd has raised no alarm.
   - reasons: [NoSpace]
     with: "False"
-    passing: never
     meaning: A database has reached its quota, and etcd refuses writes.
-    next: "Wait a moment: the steward frees space, and clears the alarm. If the data itself is too large (Event `NoSpace`), raise `spec.etcd.quota`, or delete data."
+    next: "The steward tries to free space, and then clears the alarm. `druidctl keys top NAME` shows what fills the database. If that is live data, raise `spec.etcd.quota`, or delete keys."
   - reasons: [Corrupt]
     with: "False"
-    passing: never
     meaning: The data of the members in the message differs from that of the others.
     next: Wait until the member that differs is replaced. A single member has to be [restored](../reference/conditions.md#alarms).
   - reasons: [AlarmRaised]
     with: "False"
-    passing: never
     meaning: etcd has raised an alarm that this version of Druid doesn't know.
     next: See the documentation of etcd.
 
@@ -206,61 +173,49 @@ sections:
   entries:
   - reasons: [VolumesBound]
     with: "True"
-    passing: never
     meaning: Each member has its volume.
   - reasons: [VolumeOutgrown]
     with: "True"
-    passing: never
     meaning: If a database grows by another quarter, its volume lacks room for the second copy that a defragmentation or a restore writes.
     next: "[Enlarge the volumes](../usage/members.md#enlarge-volumes), or delete keys and defragment."
   - reasons: [VolumesDifferFromSpec]
     with: "True"
-    passing: never
     meaning: A claim requests another size or storage class than the spec, for example one of an earlier Etcd.
     next: Smaller claims are enlarged, and [an edit of the class or to a lower size](../usage/members.md#change-the-storage-class-or-shrink-volumes) replaces the volumes. For the rest, [replace the members](../usage/members.md#replace-a-member) one at a time, or leave it.
   - reasons: [VolumesResizing]
     with: "True"
-    passing: never
     meaning: Volumes are being [enlarged](../usage/members.md#enlarge-volumes).
     next: Wait.
   - reasons: [VolumeResizeNeedsRestart]
     with: "True"
-    passing: never
     meaning: A file system hasn't grown for three minutes while it was mounted.
     next: "Wait: the pod is replaced, as in a rollout."
   - reasons: [VolumeClaimNotFound]
     with: Unknown
-    passing: always
     meaning: A member has no PersistentVolumeClaim with the labels of the Etcd.
     next: "Wait, if the member is new. If you have created the claim yourself, add the labels `app.kubernetes.io/managed-by: etcd-druid` and `app.kubernetes.io/part-of: <etcd>`."
   - reasons: [VolumePending]
     with: "False"
-    passing: always
     meaning: A claim isn't bound to a volume yet.
     next: Wait. If this persists, run `kubectl describe pvc CLAIM`; check the storage class and its provisioner.
   - reasons: [VolumeResizeStalled]
     with: "False"
-    passing: never
     meaning: A volume hasn't grown for five minutes.
     next: Run `kubectl describe pvc CLAIM`. Take the size back, or hibernate the Etcd if the storage only enlarges detached volumes.
   - reasons: [VolumeResizeFailed]
     with: "False"
-    passing: never
     meaning: A volume can't be enlarged. The message has the error of the provisioner.
     next: Run `kubectl describe pvc CLAIM`, and correct the cause.
   - reasons: [VolumeTerminating]
     with: "False"
-    passing: never
     meaning: Somebody has deleted a claim. The volume is deleted as soon as the pod stops.
     next: "If the other members serve, nothing is lost: delete the pod, and the member gets a new volume. Otherwise, keep the pod, and take a snapshot."
   - reasons: [WrongVolume]
     with: "False"
-    passing: never
     meaning: A member refuses its volume, which belongs to another member or another Etcd.
     next: "[Give the volume back to its member](../usage/repairs.md#a-volume-of-another-member)."
   - reasons: [VolumeLost]
     with: "False"
-    passing: never
     meaning: A volume doesn't exist any more, is read-only, or no node exists that can mount it. The last one is only found if the Etcd has `maintenance.replaceLostVolumesAfter`.
     next: If the other members have a quorum, replace the member whose volume is lost with `druidctl replace MEMBER`. Otherwise, [recover the cluster](../usage/recovery.md).
 
@@ -271,16 +226,13 @@ sections:
   entries:
   - reasons: [PolicyAllows]
     with: "True"
-    passing: never
     meaning: No violation is left, or the installation has the default profile.
   - reasons: [PolicyWouldRefuse]
     with: "False"
-    passing: never
     meaning: The spec is applied, but the restricted profile would refuse the fields in the message. Only the profile `warn` reports this.
     next: Before that profile is set, change these fields, or allow them in the policy.
   - reasons: [PolicyRefused]
     with: "False"
-    passing: never
     meaning: The restricted profile refuses the fields in the message. Running members stay as they are.
     next: Change these fields, or have the policy allow them.
 
@@ -291,61 +243,49 @@ sections:
   entries:
   - reasons: [CertificatesValid]
     with: "True"
-    passing: never
     meaning: All certificates fit. The message says when the first one expires.
   - reasons: [PeerTLSSwitching]
     with: "True"
-    passing: never
     meaning: The members are prepared, one after the other, for switching TLS between them on or off. [AllMembersUpdated](../reference/conditions.md#allmembersupdated) shows the last step, and `peerTLSEnabled` of each EtcdMember how it serves now.
     next: Wait, and bring back members that don't serve.
   - reasons: [OptionIgnored]
     with: "True"
-    passing: never
     meaning: The certificates fit, but etcd 3.5 ignores `skipClientSANVerification`.
     next: Remove the field, or use etcd 3.6.
   - reasons: [CertificatesRotating]
     with: "True"
-    passing: never
     meaning: The members [replace](../usage/tls.md#replace-certificates-and-cas) their certificates, or load other CAs, one after the other. The message shows the step, and the members that it waits for.
     next: Wait, and bring back members that don't serve.
   - reasons: [CertificateMissing]
     with: "False"
-    passing: never
     meaning: A Secret doesn't exist, or lacks a key.
     next: Create it.
   - reasons: [CertificateInvalid]
     with: "False"
-    passing: never
     meaning: A Secret holds something else than a certificate, or no private key that etcd can read.
     next: Replace it. The key must be in PEM, without a passphrase.
   - reasons: [CertificateExpired]
     with: "False"
-    passing: never
     meaning: A certificate isn't valid any more, or not yet.
-    next: Renew it, or correct the clock.
+    next: Put a new certificate into its Secret, and run `druidctl reconcile NAME --wait`. If it isn't valid yet, correct the clock.
   - reasons: [CertificateKeyMismatch]
     with: "False"
-    passing: never
     meaning: A certificate belongs to another key than the one in its Secret.
     next: Write both together.
   - reasons: [CertificateAuthorityUnknown]
     with: "False"
-    passing: never
     meaning: The CA in the spec hasn't signed a certificate, so the other side would refuse it.
     next: Add the CA to the bundle, or sign the certificate with it.
   - reasons: [CertificateNameMissing]
     with: "False"
-    passing: never
     meaning: A server certificate lacks hosts that are in the message.
     next: Add them. A wildcard is enough for all members.
   - reasons: [CertificateUsageMissing]
     with: "False"
-    passing: never
     meaning: The extended key usages of a certificate lack `serverAuth` or `clientAuth`. Members are servers and clients of each other, so certificates for peers need both.
     next: Issue the certificate with them, or without any extended key usage.
   - reasons: [CertificateExpiresSoon]
     with: "False"
-    passing: never
     meaning: A certificate or its CA has less than a tenth of its validity left, and less than 14 days.
     next: Renew it. If the members still use an old certificate, bring back those that don't serve.
 
@@ -356,16 +296,13 @@ sections:
   entries:
   - reasons: [NoClusterIDMismatchDetected]
     with: "False"
-    passing: never
     meaning: All members belong to one cluster.
   - reasons: [NoClusterIDDetected]
     with: Unknown
-    passing: always
     meaning: No member has reported its cluster ID.
     next: Wait.
   - reasons: [MultipleClusterIDsDetected]
     with: "True"
-    passing: restore
     meaning: Members belong to different clusters, and clients may write to either.
     next: Find out with `druidctl etcdctl NAME --member MEMBER -- get '' --prefix --keys-only --limit 20` which cluster has your data, and scale the Etcd to 0 before clients write more. Keep all volumes.
 
@@ -376,21 +313,17 @@ sections:
   entries:
   - reasons: [Restored]
     with: "True"
-    passing: never
     meaning: The cluster began with the snapshots in the message.
   - reasons: [RestorePending]
     with: "False"
-    passing: never
     meaning: The restore hasn't ended.
     next: Wait, or see `status.lastErrors`.
   - reasons: [RestoreSourceUnusable]
     with: "False"
-    passing: never
     meaning: The store, the point or a key isn't found, or the backups are damaged.
     next: Correct what the message names.
   - reasons: [HasOwnData]
     with: "False"
-    passing: never
     meaning: The Etcd's volumes or its own store had data, so the source wasn't used.
     next: Remove the field, or create an Etcd with new volumes and a new prefix.
 
@@ -401,21 +334,17 @@ sections:
   entries:
   - reasons: [BootstrapSucceeded]
     with: "True"
-    passing: never
     meaning: All members have joined. It stays so.
   - reasons: [BootstrapPending]
     with: "False"
-    passing: always
     meaning: No member has found the existing cluster yet.
     next: Wait, or see `status.lastErrors`. You can still correct `spec.etcd.bootstrapWithExistingCluster`.
   - reasons: [BootstrapInProgress]
     with: "False"
-    passing: always
     meaning: Not all members serve yet. `spec.etcd.bootstrapWithExistingCluster` can't be changed meanwhile.
     next: Wait, or see `status.lastErrors`.
   - reasons: [HasOwnData]
     with: Unknown
-    passing: never
     meaning: Members have started on volumes of an earlier Etcd.
     next: If `status.clusterID` isn't the existing cluster's, create the Etcd again without the claims.
 
@@ -426,16 +355,13 @@ sections:
   entries:
   - reasons: [SpreadOverNodes]
     with: "True"
-    passing: never
     meaning: No node has a majority of the members.
   - reasons: [MajorityOnOneNode]
     with: "False"
-    passing: never
     meaning: The node in the message has a majority of the members.
     next: Add nodes or set `schedulingConstraints`. Then delete the pods one at a time, or [replace the members](../usage/members.md#replace-a-member) if their volumes are local.
   - reasons: [PodsNotScheduled]
     with: Unknown
-    passing: never
     meaning: Pods have no node yet.
     next: Wait.
 
@@ -446,40 +372,32 @@ sections:
   entries:
   - reasons: [TakeoverPossible]
     with: "False"
-    passing: never
     meaning: The cluster is still etcd-druid's, and can be taken over. The message says what will differ.
     next: Run `druidctl takeover NAME`.
   - reasons: [TakeoverBlocked]
     with: "False"
-    passing: never
     meaning: A move between the operators can't begin or go on.
     next: Do what the message says.
   - reasons: [TakingOver, HandingBack]
     with: "False"
-    passing: always
     meaning: The cluster moves between the operators, and `status.lastOperation` has the step.
     next: Wait. After `SnapshotBeforeMoveFailed`, repair the access to etcd or the store.
   - reasons: [MembersStarting]
     with: Unknown
-    passing: never
     meaning: etcd-druid's pods are gone, and not all new ones are ready.
     next: Wait, or see [faults of members](../reference/errors.md#faults-of-members).
   - reasons: [TakeoverComplete]
     with: "True"
-    passing: never
     meaning: Druid runs the cluster.
   - reasons: [HandBackBlocked]
     with: "True"
-    passing: never
     meaning: The cluster can't be handed back, so Druid keeps running it.
     next: Do what the message says, or set the label back.
   - reasons: [HandedBack]
     with: "False"
-    passing: never
     meaning: The label leaves the cluster to etcd-druid.
   - reasons: [MembersExternallyManaged]
     with: "False"
-    passing: never
     meaning: The Etcd has `spec.externallyManagedMemberAddresses`. Druid creates nothing for it, and rejects its tasks.
     next: Run it with etcd-druid, in a Kubernetes cluster without Druid.
 
@@ -490,12 +408,10 @@ sections:
   entries:
   - reasons: [EtcdDruidRuns]
     with: "False"
-    passing: never
     meaning: etcd-druid has written the status within the last 45 seconds. Its next reconcile replaces the pods with its own.
     next: Stop etcd-druid, as [the runbook](../runbooks/EtcdDruidRuns.md) says.
   - reasons: [EtcdDruidStopped]
     with: "True"
-    passing: never
     meaning: etcd-druid no longer writes the status.
 
 - title: ImagesAsSpecified
@@ -505,7 +421,6 @@ sections:
   entries:
   - reasons: [DefaultImagesUsed]
     with: "True"
-    passing: never
     meaning: The spec names an image of etcd-druid, in whose place Druid runs its default.
 
 - title: LastSnapshotCompactionSucceeded
@@ -515,50 +430,40 @@ sections:
   entries:
   - reasons: [None]
     with: "True"
-    passing: never
     meaning: A Job compacted the snapshots, or backups were switched off.
   - reasons: [FullSnapshotTakenSuccessfully]
     with: "True"
-    passing: never
     meaning: A full snapshot was taken instead.
   - reasons: [ErrorTriggeringFullSnapshot]
     with: "False"
-    passing: never
     meaning: The full snapshot failed.
     next: Run `druidctl status NAME`, and repair the backups.
   - reasons: [DeadlineExceeded]
     with: "False"
-    passing: never
     meaning: The Job took longer than `activeDeadline`.
     next: A full snapshot follows automatically. Give the Job more resources.
   - reasons: [PreemptionByScheduler, DeletionByTaintManager, EvictionByEvictionAPI, TerminationByKubelet]
     with: "False"
-    passing: never
     meaning: The pod of the Job was evicted.
     next: Provide more capacity, or set a priority class.
   - reasons: [ProcessFailure]
     with: "False"
-    passing: never
     meaning: The compaction failed. The message has the error.
     next: It is repeated; after three failures, a full snapshot follows.
   - reasons: [ChainDamaged]
     with: "False"
-    passing: never
     meaning: Snapshots are damaged or missing.
     next: Run `druidctl backups verify NAME`, then take a full snapshot, which begins a new chain.
   - reasons: [PolicyRefused, NotOurs]
     with: "False"
-    passing: never
     meaning: The Job isn't created, because the [policy](../security.md#the-policy) refuses it, or its ServiceAccount isn't Druid's.
     next: Change the fields that the message names, or have the policy allow them. Delete or rename a ServiceAccount that isn't Druid's.
   - reasons: [QuotaExceeded, Unschedulable, PodNotStarted]
     with: "False"
-    passing: never
     meaning: The pod of the Job can't start. The message is that of Kubernetes.
     next: Raise the ResourceQuota, or change `spec.backup.snapshotCompaction.resources` and delete the Job.
   - reasons: [Unknown]
     with: "False"
-    passing: never
     meaning: The Job failed, and its pod has no reason.
     next: Run `kubectl describe job <etcd>-compactor`.
 
@@ -568,56 +473,45 @@ sections:
   entries:
   - reasons: [Serving]
     with: Ready
-    passing: never
     meaning: The member serves.
   - reasons: [LeaseSucceeded]
     with: Ready
-    passing: never
     meaning: The member sends heartbeats, but has no EtcdMember.
     next: Check whether the etcd-controller is running.
   - reasons: [PodMissing]
     with: NotReady
-    passing: always
     meaning: There is no pod.
     next: Run `kubectl describe statefulset <etcd>`; check quotas, scheduling and the claim.
   - reasons: [PodTerminating]
     with: NotReady
-    passing: always
     meaning: The pod is being deleted.
     next: Wait. The deletion is blocked if the node is lost.
   - reasons: [ContainersNotReady]
     with: NotReady
-    passing: always
     meaning: The member reports that it serves, but its pod isn't ready.
     next: Run `kubectl describe pod POD`.
   - reasons: [NotReported]
     with: NotReady
-    passing: always
     meaning: The member has never reported its state.
     next: Run `kubectl describe pod POD`; check images, volumes and the log of the steward.
   - reasons: [UnknownGracePeriodExceeded]
     with: NotReady
-    passing: never
     meaning: There has been no heartbeat for a long time.
     next: Check the node, the steward and its permissions.
   - reasons: [NodeNotReady]
     with: NotReady
-    passing: never
     meaning: The heartbeats have ended, and the node doesn't report to Kubernetes.
     next: Bring the node back. Or make sure that it is off, and delete its Node object.
   - reasons: [LeaseExpired]
     with: Unknown
-    passing: never
     meaning: The last heartbeat is too old.
     next: Check the node, the steward, its permissions and the API server.
   - reasons: [NoHeartbeat]
     with: Unknown
-    passing: always
     meaning: The member reports that it serves, but has never sent a heartbeat.
     next: Wait; check the log of the steward.
   - reasons: [EtcdMemberUnreadable]
     with: Unknown
-    passing: never
     meaning: The EtcdMember has content that this version can't read.
     next: Run controllers and stewards with the same version.
 
@@ -628,36 +522,29 @@ sections:
   entries:
   - reasons: [Serving]
     with: "True"
-    passing: never
     meaning: etcd answers, and knows its leader.
   - reasons: [LearnerCatchingUp]
     with: "False"
-    passing: always
     meaning: The member is a learner. The message shows how many entries it is behind, and how much of the database it has received; `status.initialization` shows the percentage.
     next: Wait. If there is no progress, check the network between the members, and the log of the leader.
   - reasons: [NoLeader]
     with: "False"
-    passing: always
     meaning: etcd answers, but knows no leader.
     next: Check the other members, and the network between them.
   - reasons: [QuorumMissing]
     with: "False"
-    passing: always
     meaning: etcd has started, and waits for a quorum of the voters in its data. The message names the voters that can't be reached, or that aren't members of this Etcd.
     next: Bring them back with their volumes, or set `spec.replicas` as the message says.
   - reasons: [CorruptAlarm]
     with: "False"
-    passing: never
     meaning: The cluster has a quorum, but refuses writes because a member has the alarm `CORRUPT`.
     next: See `status.alarms` of the EtcdMembers. That member is replaced automatically.
   - reasons: [NoQuorum]
     with: "False"
-    passing: always
     meaning: etcd answers, but hasn't completed a linearizable read for 5 s (`/readyz`). It may still report a leader that it has lost.
     next: Check the other members, the network between them, and the disk.
   - reasons: [NotServing]
     with: "False"
-    passing: always
     meaning: etcd isn't running, exits soon after each start, or doesn't answer. The message shows why. With TLS, it doesn't answer its steward unless the server certificate contains `<etcd>-local`. If it hangs, it is restarted after a minute. Learners aren't promoted in this state.
     next: Run `druidctl logs NAME --member MEMBER -c etcd`.
 
@@ -668,211 +555,169 @@ sections:
   entries:
   - reasons: [Done]
     with: "True"
-    passing: never
     meaning: The data directory is ready.
   - reasons: [Validating]
     with: "False"
-    passing: always
     meaning: The data directory is being checked. The message shows the progress.
     next: "Wait: a complete check reads all data."
   - reasons: [DataDirLocked]
     with: "False"
-    passing: never
     meaning: Another process uses the data directory.
     next: Check whether a second pod uses this volume.
   - reasons: [DataDirUnreadable]
     with: "False"
-    passing: never
     meaning: The data directory can't be read. The message shows why.
     next: "Check the volume, its owner and its file modes. The steward doesn't follow links on the volume: replace a link by the data, and find out who created it."
   - reasons: [RecordUnreadable]
     with: "False"
-    passing: never
     meaning: The API server can't be asked whether this cluster has formed before, and how many members it has.
     next: Check the API server, and the Role `druid.gardener.cloud:etcd:<etcd>`.
   - reasons: [ConfigOutdated]
     with: "False"
-    passing: always
     meaning: The data of this member is missing or damaged, and the Etcd has more members than its configuration lists. They may run the cluster, so nothing is restored.
     next: "Wait: the kubelet updates the files within about a minute. If it doesn't, delete the pod."
   - reasons: [StoreUnreachable]
     with: "False"
-    passing: never
     meaning: The store can't be searched for backups. The message shows why. Until it can, no cluster is formed or restored.
     next: Check the network to the store, its endpoint and its credentials.
   - reasons: [PeersUnreachable]
     with: "False"
-    passing: restore
     meaning: The data of this member is missing or damaged, and the other voters have no quorum without it. The message shows how many serve, how many are needed, and what each has reported about its volume.
     next: Bring enough of the other members back. If they are lost, run `druidctl recover NAME`.
   - reasons: [MembersUnknown]
     with: "False"
-    passing: always
     meaning: "No member has recorded a cluster, this one has no data, and not all others have reported that they have none either. The message shows what each has reported."
     next: Start the other members. A volume that isn't mounted yet may have the data, so both a restore and an empty start wait for all. If one can't run, create the Etcd with one replica, and scale it out.
   - reasons: [DataUnconfirmed]
     with: "False"
-    passing: restore
     meaning: "The data is intact, and could serve without the other members. But they have another cluster's data, or haven't reported their data. The message names the clusters. Or its cluster has never served, and the other members or the store don't answer. Or the Etcd was created again: its [store can't be read](../usage/repairs.md#a-namespace-from-a-backup), a member hasn't reported its volume yet, or members with newer data get two minutes to elect a leader."
     next: Start the other members, or repair the store. If they have data of different clusters, choose one, and give the others empty volumes.
   - reasons: [DataOfOtherCluster]
     with: "False"
-    passing: restore
     meaning: The data is intact, but doesn't belong to the cluster that this Etcd has recorded, or that is running; or a restore, a rewind or a recovery has replaced its cluster. It isn't changed. The message names both clusters.
     next: "Bring the members of the recorded cluster back: this member joins them, and moves its data aside. If this data is the right one, [recover from it](../usage/repairs.md#volumes-of-a-replaced-cluster)."
   - reasons: [FirstMemberRestoring]
     with: "False"
-    passing: always
     meaning: The member with ordinal 0 restores first.
     next: See that member.
   - reasons: [RestoreSourceUnusable]
     with: "False"
-    passing: never
     meaning: "`spec.restoreFrom` can't be restored."
     next: Correct what the message names.
   - reasons: [ExistingClusterNotFound]
     with: "False"
-    passing: never
     meaning: The cluster has voters that are no members of this Etcd, and no quorum answers at the endpoints of `bootstrapWithExistingCluster`, or at those in `status.foreignVoters` of the EtcdMembers.
     next: Check the network and certificates. If those members are gone for good, remove the field, and delete the EtcdMembers and claims with outdated data. The backups are then restored.
   - reasons: [NoClusterToJoin]
     with: "False"
-    passing: never
     meaning: The member was added by scaling out, and no cluster answers.
     next: Bring the other members back.
   - reasons: [ScaledIn]
     with: "False"
-    passing: always
     meaning: The Etcd is scaled in or deleted, or the member gets a new volume, and it leaves the cluster. Or it was removed while members of another Etcd vote.
     next: "Wait: the pod is deleted. If this persists, see `status.lastErrors` of the Etcd. After a move, delete the Etcd. To have the member join again instead, delete its claim and its pod."
   - reasons: [Recovering]
     with: "False"
-    passing: restore
     meaning: etcd is stopped for a [recovery](../usage/recovery.md). Meanwhile, this is also the reason of the Etcd.
     next: See the task that `status.recovery` of the Etcd names. If there is none, check whether the steward reaches the Kubernetes API.
   - reasons: [WaitingToJoin]
     with: "False"
-    passing: always
     meaning: The cluster can't be reached, or refuses the member.
     next: "Wait: the cluster accepts one learner at a time. With `unhealthy cluster`, bring back the voter that is down, without which an older patch release of etcd accepts no member."
   - reasons: [WrongVolume]
     with: "False"
-    passing: never
     meaning: The volume belongs to another member. Nothing was written to it.
     next: "[Mount the right volume](../usage/repairs.md#a-volume-of-another-member)."
   - reasons: [DataStale]
     with: "False"
-    passing: never
     meaning: "The volume was put back to an earlier state: it has less of the Raft log than the member had stored according to its Lease (annotation `druid.gardener.cloud/raft-index`), or it is from before a scale-out of a single member; and no quorum of the others serves."
     next: Mount the newest volume, bring other members back, or [recover from what is left](../usage/repairs.md#volumes-in-an-earlier-state).
   - reasons: [DataAhead]
     with: "False"
-    passing: never
     meaning: "etcd panics, because a quorum of the others lacks committed entries that this member has: their volumes were put back to an earlier state. Or they run a cluster that this member's has replaced."
     next: "[Choose](../usage/repairs.md#volumes-in-an-earlier-state) which data to keep. This member may have the only copy of later writes."
   - reasons: [WrongCluster]
     with: "False"
-    passing: never
     meaning: Another cluster answers at the addresses of the other members, or members of this Etcd belong to more than one cluster. The message names them.
     next: "Check the addresses: `steward.yaml`, DNS, Services. The steward has changed nothing in that cluster."
   - reasons: [BackupsBehind]
     with: "False"
-    passing: never
     meaning: The backups end before the revision that the members had stored. Snapshots were removed, or this is another store. Only in the restricted profile. In any profile, it also means that they end in a history that a rewind or a recovery has given up.
     next: Put them back, or accept these backups in a [recovery](../usage/recovery.md) from `Backup`. After a rewind, [repeat the rewind](../usage/rewind.md#if-all-volumes-are-lost-meanwhile).
   - reasons: [ForeignBackups]
     with: "False"
-    passing: never
     meaning: The backups in the store were signed for another Etcd. Only in the restricted profile.
     next: Put this Etcd's backups back. To use those of the other one, name them in `spec.restoreFrom`, or start a [recovery](../usage/recovery.md).
   - reasons: [NewerDatabase]
     with: "False"
-    passing: never
     meaning: No member can start on its data, but a damaged data directory has an intact database that is newer than the backups.
     next: Choose between them in a [recovery](../usage/recovery.md).
   - reasons: [DataLost]
     with: "False"
-    passing: never
     meaning: The data of all members is lost, and there is no backup.
     next: Find a volume with the data, or [start with an empty cluster](../usage/repairs.md#start-with-an-empty-cluster).
   - reasons: [DataCorrupt]
     with: "False"
-    passing: never
     meaning: No member has usable data, that of at least one is damaged, and there is no backup.
     next: "[Restore its database](../usage/repairs.md#damaged-data-without-a-backup), which may be intact; or move the data away, and [start with an empty cluster](../usage/repairs.md#start-with-an-empty-cluster)."
   - reasons: [PeerTLSMismatch]
     with: "False"
-    passing: never
     meaning: The configuration enables TLS between the peers, but the cluster has recorded URLs without TLS, or the reverse, and not all members can reach both. For example, the Etcd was created again on volumes of a cluster with another setting. etcd isn't started.
     next: Revert or remove `spec.etcd.peerUrlTls`, as the message says.
   - reasons: [CertificateMissing]
     with: "False"
-    passing: never
     meaning: A certificate in the configuration of etcd doesn't exist in the volume.
     next: Check that the Secrets in the spec exist, and `status.lastErrors`.
   - reasons: [InvalidConfiguration]
     with: "False"
-    passing: never
     meaning: The configuration file of etcd is missing or isn't valid YAML, or the restored cluster can't be described.
     next: Check the ConfigMap `<etcd>-config`.
   - reasons: [VolumeUnwritable]
     with: "False"
-    passing: never
     meaning: The steward can't write to the volume. As the reason of `Ready`, etcd exits because the volume is full.
     next: If the volume is full, [enlarge it](../usage/members.md#enlarge-volumes), and the member starts again by itself. Otherwise, check its `fsGroup`.
   - reasons: [VolumeReadOnly]
     with: "False"
-    passing: never
     meaning: The volume is mounted read-only. Linux does this after errors of the disk.
     next: Check the disk and the log of the node. If the disk is broken, treat the volume as [lost](../usage/members.md#replace-a-member).
   - reasons: [RecordUnwritable]
     with: "False"
-    passing: never
     meaning: The decision can't be recorded in the EtcdMember.
     next: Check the API server and the Role.
   - reasons: [ChainDamaged]
     with: "False"
-    passing: never
     meaning: The cluster has to be restored, but the snapshots don't form a chain. The message names the object and the missing revisions. If other snapshots had all revisions, the steward would use those, and report what it left out.
     next: Run `druidctl backups verify NAME`, and see [damaged snapshots](../reference/damage.md). Run `etcd-steward restore --fallback` to see what can be restored. To continue without a damaged object, [take it out of use](../usage/repairs.md#take-backups-out-of-use); to start with an empty cluster, move everything, including the manifests. If the message names a signing key, add it to the Secret of `spec.backup.signing`.
   - reasons: [AuthenticationLost]
     with: "False"
-    passing: never
     meaning: Authentication is off in the newest usable full snapshot, but the cluster enabled it later, or may have.
     next: Set `spec.etcd.authentication` to true, so that the data comes back with authentication on. To restore it without, set `spec.backup.restoreWithoutAuthentication`.
   - reasons: [CredentialsMissing]
     with: "False"
-    passing: never
     meaning: Authentication is on in the backups, and their users accept no login of the steward with the role `root`.
     next: Set `spec.etcd.authentication` to true, or `spec.etcd.authSecretRef` to a Secret with the name and the password that a user with the role `root` had then.
   - reasons: [VolumeTooSmall]
     with: "False"
-    passing: never
     meaning: The volume has no room for the restored data.
     next: Raise `spec.storageCapacity`, or free space on the volume.
   - reasons: [RestorationFailed]
     with: "False"
-    passing: never
     meaning: An object is damaged, or the result can't be written.
     next: Run `druidctl backups verify NAME`. If the backups are intact, free space on the volume.
   - reasons: [ManifestPending]
     with: "False"
-    passing: never
     meaning: The newest snapshot has no manifest yet, and signatures are required.
     next: Wait. After a minute, the snapshot is treated as unsigned.
   - reasons: [BrokenOff]
     with: "False"
-    passing: never
     meaning: The restore was interrupted; or other members or their data came back before it was complete, so that its result wasn't used.
     next: "Wait: the steward tries again."
   - reasons: [RecoverySourceUnusable]
     with: "False"
-    passing: never
     meaning: The data that a recovery was to use is gone, is damaged, isn't what was checked, or doesn't fit the Etcd's keys, credentials, quota or volume.
     next: "The task fails: choose another source."
   - reasons: [NoStore]
     with: "False"
-    passing: never
     meaning: The cluster has to be restored, but the Etcd has no store.
     next: Set `spec.backup.store`.
 
@@ -883,22 +728,18 @@ sections:
   entries:
   - reasons: [ConfigurationChanged]
     with: "True"
-    passing: never
     meaning: etcd is being restarted.
     next: "If this persists, check the log of the etcd container: etcd may reject an option."
   - reasons: [Drained]
     with: "True"
-    passing: never
     meaning: The member is about to be defragmented or removed. Its pod isn't ready, and its etcd is restarted, so that clients move to the other members.
     next: Wait until the defragmentation or the removal has ended.
   - reasons: [PeerTLSMismatch]
     with: "False"
-    passing: never
     meaning: The new configuration switches TLS between the peers on or off, but not all members can reach peers of both kinds. etcd keeps running with the old configuration.
     next: Check whether etcd-controller and stewards have compatible versions. Revert or remove `spec.etcd.peerUrlTls`, as the message says.
   - reasons: [WaitingForTurn]
     with: "False"
-    passing: never
     meaning: Another member has to restart or recover first. The message shows which.
     next: Bring back members that don't serve. A member whose etcd hasn't served for a minute doesn't wait.
 
@@ -909,12 +750,10 @@ sections:
   entries:
   - reasons: [LoginRefused]
     with: "False"
-    passing: never
     meaning: The steward goes on with an earlier login. That is lost if the Secret `<etcd>-steward-tls` is deleted.
     next: Correct `spec.etcd.authSecretRef` or its Secret, or set `spec.etcd.authentication` to true.
   - reasons: [LockedOut]
     with: "False"
-    passing: never
     meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
     next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart. If Druid refuses that, set `spec.etcd.authSecretRef`."
 
@@ -925,31 +764,25 @@ sections:
   entries:
   - reasons: [Verified]
     with: "True"
-    passing: never
     meaning: The chain is intact up to the revision in the message.
   - reasons: [ChainDamaged]
     with: "False"
-    passing: never
     meaning: An object was changed after it was stored, lacks a required signature, or revisions are missing. A full snapshot is taken automatically.
     next: Run `druidctl backups verify NAME`, and find out who changes objects in the bucket.
   - reasons: [EncryptionKeyMissing]
     with: Unknown
-    passing: never
     meaning: The newest chain needs a key that isn't in the Secret. A full snapshot begins a new chain.
     next: Put [the key](../usage/encryption.md) back, to keep the earlier backups usable.
   - reasons: [SnapshotTooLarge]
     with: Unknown
-    passing: never
     meaning: A snapshot of the newest chain inflates beyond [the limit](../reference/limits.md). A full snapshot begins a new chain.
     next: Raise `spec.etcd.quota`, to keep the earlier backups usable.
   - reasons: [AuthenticationLost, CredentialsMissing]
     with: "False"
-    passing: never
     meaning: The newest chain is intact, but a restore would refuse it, because its authentication and `spec.etcd.authSecretRef` don't agree.
     next: If the login of `spec.etcd.authSecretRef` is wrong, correct its Secret. Otherwise set `spec.etcd.authentication` to true, or switch authentication off and remove that field.
   - reasons: [ChainUnreadable]
     with: Unknown
-    passing: never
     meaning: The newest objects couldn't be read back for more than an hour. The message shows why. New snapshots may still be stored.
     next: Check whether the credentials allow reading and decrypting; see [reasons of stores](../reference/errors.md#reasons-of-stores).
 
@@ -960,21 +793,17 @@ sections:
   entries:
   - reasons: [KeysAccountedFor]
     with: "True"
-    passing: never
     meaning: The newest full snapshot has at least half of the keys of the previous one, or of those that follow from the delta snapshots since then; or somebody has accepted that it has fewer.
   - reasons: [EncryptionKeyMissing]
     with: Unknown
-    passing: never
     meaning: The deltas between two full snapshots can't be decrypted, so no older backups are deleted.
     next: Put [the key](../usage/encryption.md) back, or delete the snapshots that need it.
   - reasons: [SnapshotTooLarge]
     with: Unknown
-    passing: never
     meaning: A delta inflates beyond [the limit](../reference/limits.md), so no older backups are deleted.
     next: Raise `spec.etcd.quota`, or delete the snapshot.
   - reasons: [KeysCollapsed]
     with: "False"
-    passing: never
     meaning: The newest full snapshot has less than half of the expected keys, so etcd may have lost keys. The message has the numbers. Backups continue, and both stores keep everything since the previous full snapshot.
     next: "[Check whether keys are missing](../usage/repairs.md#keys-are-missing)."
 
@@ -985,86 +814,69 @@ sections:
   entries:
   - reasons: [BackupSucceeded]
     with: "True"
-    passing: never
     meaning: The newest snapshots are stored.
   - reasons: [StoreAhead]
     with: "False"
-    passing: never
     meaning: The newest snapshot has a higher revision than the cluster, so the store has another history.
     next: "[Take those backups out of use](../usage/repairs.md#take-backups-out-of-use), or set another `prefix`. Nothing was overwritten. Once the cluster has passed that revision, a full snapshot begins a new chain (Event `HistoryDiffers`)."
   - reasons: [PrefixInUse]
     with: "False"
-    passing: never
     meaning: Another etcd cluster has stored backups under the same prefix before this one. The message has the cluster, the UID of its Etcd, and its newest snapshot. This cluster stores no backups, deletes none of the other's, and checks again every 2 minutes.
     next: Set another `prefix` for one of them. If the other cluster is gone, this one waits for at most two delta periods (up to 10 minutes) before its first snapshot. Later, [take the snapshots of the other cluster out of use](../usage/repairs.md#take-backups-out-of-use).
   - reasons: [SnapshotMissing]
     with: "False"
-    passing: never
     meaning: "The newest stored snapshot has disappeared: it was deleted, or the credentials or the mount lead to another place."
     next: A full snapshot begins a new chain automatically. Find out who deletes objects in the bucket.
   - reasons: [ClusterIdUnknown]
     with: "False"
-    passing: never
     meaning: The member leads, but its status has no cluster ID yet, so snapshots couldn't name their cluster. Reported only if this persists.
     next: Check the log of the steward, and whether etcd answers.
   - reasons: [LockedOut]
     with: "False"
-    passing: never
     meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
     next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart. If Druid refuses that, set `spec.etcd.authSecretRef`."
   - reasons: [EtcdUnreachable]
     with: "False"
-    passing: always
     meaning: etcd doesn't answer, or the watch has ended.
     next: Check the member.
   - reasons: [SnapshotDamaged]
     with: "False"
-    passing: never
     meaning: The database that etcd sent is damaged.
     next: Check the disk of the member; run `druidctl etcdctl NAME endpoint hashkv --cluster`.
   - reasons: [ScratchSpace]
     with: "False"
-    passing: never
     meaning: The scratch volume can't be used, or a full snapshot doesn't fit.
     next: Set or enlarge `spec.backup.scratchVolume`, raise the steward's limit of `ephemeral-storage`, or free space on the node.
   - reasons: [StillWritten]
     with: "False"
-    passing: never
     meaning: Clients wrote, or leases expired, during a final snapshot, so it wasn't stored.
     next: Stop the clients, or hibernate the Etcd.
   - reasons: [DatabaseUnreadable]
     with: "False"
-    passing: never
     meaning: The database of a stopped etcd can't be read for the final snapshot.
     next: Check the volume of the member, and run `druidctl logs NAME --member MEMBER -c etcd-steward`.
   - reasons: [Panicked]
     with: "False"
-    passing: never
     meaning: A bug in the steward interrupted the backups, which start again.
     next: Report it with the steward's log.
   - reasons: [Timeout]
     with: "False"
-    passing: never
     meaning: Fetching a full snapshot took longer than `etcdSnapshotTimeout`, or the watch of etcd was more than a minute late.
     next: Increase the timeout; check the disk.
   - reasons: [Compacted]
     with: "False"
-    passing: never
     meaning: etcd has compacted revisions that no delta snapshot has.
     next: A full snapshot follows automatically. If this happens often, increase `autoCompactionRetention`, or decrease `deltaSnapshotPeriod`.
   - reasons: [DeltaOutOfOrder]
     with: "False"
-    passing: never
     meaning: Events can't be written as a delta snapshot.
     next: The steward reads them again from the last stored revision. Please report this as a bug.
   - reasons: [NotOwner]
     with: "False"
-    passing: never
     meaning: This member doesn't lead any more.
     next: The steward of the new leader continues.
   - reasons: [Abandoned]
     with: "False"
-    passing: never
     meaning: A snapshot that several callers were waiting for failed.
     next: See the other error.
 
@@ -1075,7 +887,6 @@ sections:
   entries:
   - reasons: [BackupSucceeded]
     with: "True"
-    passing: never
     meaning: The second store had all backups when it was last compared.
 
 - title: DataConsistent of an EtcdMember
@@ -1085,11 +896,9 @@ sections:
   entries:
   - reasons: [MembersAgree]
     with: "True"
-    passing: never
     meaning: All members that answered have the same data.
   - reasons: [MemberDiffers]
     with: "False"
-    passing: never
     meaning: The members in the message have other data than the majority.
     next: They are replaced automatically; see the alarm [`CORRUPT`](../reference/conditions.md#alarms). Check the disk of their node. The old data is on the volume, in `new.aside-…`.
 
@@ -1099,7 +908,7 @@ sections:
   entries:
   - reasons: [NOSPACE]
     meaning: The database has reached `spec.etcd.quota`, and etcd refuses writes.
-    next: "Wait a moment: the steward frees space, and clears the alarm. If the data itself is too large (Event `NoSpace`), raise `spec.etcd.quota`, or delete data."
+    next: "The steward tries to free space, and then clears the alarm. `druidctl keys top NAME` shows what fills the database. If that is live data, raise `spec.etcd.quota`, or delete keys."
   - reasons: [CORRUPT]
     meaning: The data of the member differs from that of the others.
     next: "The member is [replaced automatically](../usage/maintenance.md) if the others have a quorum without it. The alarm is cleared when all have the same data. A single member can't be compared: restore it, or clear the alarm with `druidctl etcdctl NAME alarm disarm`. If the alarm persists, the Event `MemberNotReplaced` shows why, and the condition `DataConsistent` shows which members differ."
@@ -1109,15 +918,12 @@ sections:
   about: "`druidctl status` adds these. They don't change its exit code."
   entries:
   - reasons: [QuotaNearlyFull]
-    passing: never
     meaning: The database has at least 85% of `spec.etcd.quota`, at which etcd refuses writes.
     next: Delete keys that nobody needs, and run `druidctl defrag NAME --compact-history`. Or raise `spec.etcd.quota`.
   - reasons: [Suspended]
-    passing: never
     meaning: Changes of the spec aren't carried out.
     next: Run `druidctl resume NAME`.
   - reasons: [NoStatus]
-    passing: never
     meaning: No controller has reported on the Etcd.
     next: Check that Druid's controllers run, and watch this namespace and class.
 

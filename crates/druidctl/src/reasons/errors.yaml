@@ -8,42 +8,32 @@ sections:
   about: "What keeps a member from serving is in `status.lastErrors` within a minute, also while the Etcd is suspended, and `lastOperation` has the state `Error`. The first fault is also an Event. A long restore or start is no fault: the state is `Processing` then."
   entries:
   - reasons: [PodNotCreated]
-    passing: never
     meaning: The API server refuses the pod or its claim, or its old claim doesn't go away. The message has the remedy.
   - reasons: [VolumeNotBound]
-    passing: never
     meaning: The claim gets no volume.
     next: Correct `storageClass` or `storageCapacity`, or check the storage class and its provisioner.
   - reasons: [Unschedulable]
-    passing: never
     meaning: The pod fits on no node.
     next: Correct the resources or `schedulingConstraints`, or add a node.
   - reasons: [ImageNotPulled]
-    passing: never
     meaning: An image can't be pulled.
     next: Correct its name, or the access to the registry.
   - reasons: [PodNotStarted]
-    passing: never
     meaning: The kubelet can't mount a volume, set up the network or create a container, or has evicted the pod.
     next: Run `kubectl describe pod POD`, and provide what it lacks.
   - reasons: [ContainerFailing]
-    passing: never
     meaning: The launcher or the steward exits, or a container runs out of memory.
     next: Read the error in the message, and run `druidctl logs NAME --member MEMBER -p`.
   - reasons: [NodeNotReady]
-    passing: never
     meaning: The node of a member doesn't report to Kubernetes.
     next: Bring the node back. Or make sure that it is off, and delete its Node object.
   - reasons: [PodNotTerminated]
-    passing: never
     meaning: The pod's node doesn't report, or a finalizer holds the pod. That also holds up hibernation and deletion.
     next: Remove the finalizer, or bring the node back. Or make sure that the node is off, and delete its Node object.
   - reasons: [EtcdFailing]
-    passing: never
     meaning: etcd exits, or doesn't answer its steward.
     next: Read the error in the message, and run `druidctl logs NAME --member MEMBER -c etcd`.
   - reasons: [MemberNotServing]
-    passing: restore
     meaning: The steward reports why the member waits, or doesn't report.
     next: Look up the reason in the message among [those of members](../reference/conditions.md#members-in-the-status-of-an-etcd), and run `druidctl logs NAME --member MEMBER -c etcd-steward`.
 
@@ -52,137 +42,103 @@ sections:
   about: "These codes are in `status.lastErrors[].code` of an Etcd, and in the label `outcome` of `etcddruid_reconciles_total`. The controllers retry after temporary errors: first after 0.5 s, then less often, up to every 5 minutes. The code can also be an [error of a call to a steward](../reference/errors.md#calls-to-stewards). A controller that can't start prints the reason to standard error."
   entries:
   - reasons: [SecretNotFound]
-    passing: never
     meaning: A Secret in the spec doesn't exist. Until it does, only the other certificates are renewed.
     next: Create it.
   - reasons: [SecretInvalid]
-    passing: never
     meaning: A Secret lacks a key.
     next: Add the key that the message names.
   - reasons: [SecretUnreadable]
-    passing: never
     meaning: A Secret can't be read.
     next: Check the API server and the permissions.
   - reasons: [InvalidSpec]
-    passing: never
     meaning: A quantity, a duration, a schedule, a port, a provider, a reference or an option of etcd is invalid; or the cluster [can't be changed](../usage/clusters.md#what-you-cant-change) like this. Nothing of the change is applied, unless only `storageCapacity` is too low. Certificates are renewed all the same, and the Etcd can hibernate.
     next: Correct the spec. The controller doesn't retry before that.
   - reasons: [MemberCannotFollow]
-    passing: never
     meaning: All objects are applied, but a member reports that it can't run with its newest configuration.
     next: Take the change back.
   - reasons: [LockedOut]
-    passing: never
     meaning: etcd answers, but accepts no login of Druid with the role `root`.
     next: "Set `spec.etcd.authentication` to true. That [ends the lock-out](../usage/applications.md#if-druid-is-locked-out) without a restart. If Druid refuses that, set `spec.etcd.authSecretRef`."
   - reasons: [LoginRefused]
-    passing: never
     meaning: etcd refuses the login that the spec gives. The stewards go on with an earlier one.
     next: Correct `spec.etcd.authSecretRef` or its Secret, or set `spec.etcd.authentication` to true.
   - reasons: [AuthenticationUnset]
-    passing: never
     meaning: Druid has switched authentication on in this data, and the Etcd was created again without the field.
     next: Set `spec.etcd.authentication` to true or false.
   - reasons: [NotOurs]
-    passing: never
     meaning: An object with the name of a child object exists, and belongs to something else.
     next: Delete or rename it, or create the Etcd with another name. A claim can also be [handed over](../usage/members.md#claims-of-others), and a ServiceAccount [marked as prepared](../usage/platforms.md#cloud-identities).
   - reasons: [PolicyRefused]
-    passing: never
     meaning: The restricted profile refuses the fields in the message. Running members stay as they are.
     next: Change these fields, or have the [policy](../security.md#the-policy) allow them.
   - reasons: [PredecessorLeft]
-    passing: never
     meaning: An earlier object with the same name is still being deleted.
     next: Wait. If this persists, check the finalizers of the object.
   - reasons: [TakeoverUnsupported]
-    passing: never
     meaning: Neither Druid nor etcd-druid has created the StatefulSet.
     next: Move the data [with a backup](../usage/restore.md).
   - reasons: [ConfigurationNotMade]
-    passing: never
     meaning: The configuration can't be generated.
     next: Report this as a bug.
   - reasons: [CertificateNotMade, CertificateSecret]
-    passing: never
     meaning: One of Druid's own certificates can't be created, or its Secret can't be read or written.
     next: Check the etcd-controller's permissions for Secrets, and the quota of the namespace.
   - reasons: [CertificatePending]
-    passing: never
     meaning: cert-manager hasn't issued a certificate yet. A new spec waits for it, and an existing certificate stays in use.
     next: If it takes long, look at the Certificate that the message names.
   - reasons: [CertManagerMissing]
-    passing: never
     meaning: The spec names an issuer of cert-manager, which isn't installed. Existing certificates stay in use, but aren't renewed.
     next: Install cert-manager, or remove `issuerRef`.
   - reasons: [Rejected]
-    passing: never
     meaning: "The API server rejects an object: admission, quota, or an immutable field."
     next: Correct the spec, or the policy or quota that the message names.
   - reasons: [ApiServer]
-    passing: never
     meaning: The API server can't be reached, or refuses a request.
     next: Check the API server and the controller's permissions.
   - reasons: [StatusNotWritten]
-    passing: never
     meaning: The status can't be written.
     next: Check the API server and the custodian's permissions.
   - reasons: [PodRefused]
-    passing: never
     meaning: The API server would refuse a pod with the new template, so the old pods stay.
     next: Correct the spec, or the policy or quota that the message names.
   - reasons: [RolloutBlocked]
-    passing: never
     meaning: "Outdated pods or volumes, or a lost volume, aren't replaced: for 45 seconds, a member has had a fault or requests have failed; or for five minutes, a pod hasn't become ready; or the preflight pod fails. Or the change was [rolled back](../usage/rollouts.md#when-a-change-doesnt-work). The message has the cause and its remedy."
   - reasons: [UnknownVoter]
-    passing: never
     meaning: etcd has a voter that isn't a member of this Etcd.
     next: Remove it with the command in the message.
   - reasons: [VolumeNotEnlarged]
-    passing: never
     meaning: A volume can't be enlarged, or the API server would refuse the StatefulSet that has the new size or class. All other changes are applied.
     next: Allow the expansion in the storage class, change `storageClass` too, or take the new `storageCapacity` back; or correct the policy or quota that the message names.
   - reasons: [FinalSnapshotFailed]
-    passing: never
     meaning: The Etcd doesn't hibernate, because its final snapshot failed, or because the members still don't have the store in the spec after 5 minutes. They keep serving.
     next: Repair the backups, as the message says. To go on without a snapshot, set the annotation `druid.gardener.cloud/skip-snapshot`.
   - reasons: [FinalSnapshotTimedOut]
-    passing: never
     meaning: The Etcd doesn't hibernate, because its final snapshot took longer than the members may be stopped. They serve again, and Druid doesn't stop them again by itself.
     next: Find out why the store is slow, and [try again](../usage/hibernation.md#if-the-final-snapshot-fails) with a change of the spec. To go on without a snapshot, set the annotation `druid.gardener.cloud/skip-snapshot`.
   - reasons: [SnapshotBeforeUpdateFailed]
-    passing: never
     meaning: The members don't change to another minor version of etcd yet, because the snapshot before the change failed. All other changes are applied.
     next: Repair the backups, as the message says. To go on without a snapshot, set the annotation `druid.gardener.cloud/skip-snapshot`.
   - reasons: [V2DataFound]
-    passing: never
     meaning: The members stay on etcd 3.5, because they have data of etcd's v2 API, on which 3.6 doesn't start. All other changes are applied.
     next: "[Drop the v2 data](../usage/upgrades.md#drop-v2-data), or set the image back."
   - reasons: [UnknownStoreProvider]
-    passing: never
     meaning: The provider in the spec is unknown.
     next: Correct the spec.
   - reasons: [ErrorTriggeringFullSnapshot, NoMembers]
-    passing: never
     meaning: A full snapshot can't be taken.
     next: Run `druidctl status NAME`, and repair the backups.
   - reasons: [Work]
-    passing: never
     meaning: A task failed, and is retried.
     next: See `lastErrors` of the task.
   - reasons: [Gone]
-    passing: never
     meaning: The Etcd was deleted in the meantime.
   - reasons: [Undecodable]
-    passing: never
     meaning: This version can't decode the object, or a child or EtcdMember that the message names. Other objects aren't affected.
     next: "Correct the object, or delete it: children and EtcdMembers are created again."
   - reasons: [Timeout]
-    passing: never
     meaning: A reconcile wasn't done after 10 minutes, and was ended.
     next: Report this with the log, if it persists.
   - reasons: [Panic]
-    passing: never
     meaning: A bug; the controller continues with other objects.
     next: Report this with the log.
 
@@ -408,10 +364,10 @@ sections:
     next: "Check the keys in the store's Secret. If the store accepts them, let them list, read and write under the prefix, also in multipart uploads."
   - reasons: [CredentialsUnavailable]
     meaning: The files of the Secret are missing, incomplete or unreadable, or there is no identity.
-    next: The message names the missing [key](../reference/stores.md#secrets).
+    next: Give the Secret the [key](../reference/stores.md#secrets) that the message names.
   - reasons: [BucketNotFound]
     meaning: The bucket, container or folder doesn't exist.
-    next: Create it. For `Local`, check that `container` is set.
+    next: Create the bucket, or correct `container` in the store.
   - reasons: [NotFound]
     meaning: An object doesn't exist any more.
     next: Find out who deleted it.
@@ -462,7 +418,7 @@ sections:
     next: Copy to an empty prefix. If no Etcd needs the target's backups, [take them out of use](../usage/repairs.md#take-backups-out-of-use).
   - reasons: [InvalidConfig]
     meaning: "The configuration is invalid: endpoint, region, prefix or keys; or the store redirects to another host, which the steward doesn't follow."
-    next: The message names the region or the host.
+    next: Set the region or the host that the message names.
   - reasons: [Unsupported]
     meaning: The store doesn't support this operation.
   - reasons: [StoreError]

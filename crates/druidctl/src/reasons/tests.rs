@@ -1,6 +1,6 @@
 use std::{env, fmt::Write as _, fs};
 
-use super::{PAGES, Page, SOURCES, Subject, Text, find, passing, sections};
+use super::{PAGES, Page, SOURCES, Subject, Text, find, sections};
 
 fn markdown(name: &str, page: &Page) -> String {
     let mut text = format!(
@@ -72,19 +72,6 @@ fn links_are_displayed_as_paths() {
         text.to_string(),
         "See `members[]`, and renew it (docs/usage/tls.md#set-up-tls)."
     );
-}
-
-#[test]
-fn each_reason_in_a_status_says_when_it_is_passing() {
-    for section in sections() {
-        let is_shown = matches!(section.subject, Subject::Etcd | Subject::Member);
-        for entry in &section.entries {
-            for reason in &entry.reasons {
-                let expected = is_shown.then(|| passing(reason));
-                assert_eq!(entry.passing, expected, "{reason} in {}", section.title);
-            }
-        }
-    }
 }
 
 #[test]

@@ -4,15 +4,12 @@
 
 use api::{
     conditions::{all_members_updated, backup_ready, member_fault, ready, tls_ready},
+    planned::Passing,
     v1alpha1::Etcd,
 };
 
 use super::{Problem, problems::ERROR};
-use crate::{
-    hint::names_member,
-    reasons::{self, Passing},
-    target::summaries,
-};
+use crate::{hint::names_member, target::summaries};
 
 const SECRET_NOT_FOUND: &str = "SecretNotFound";
 
@@ -20,7 +17,7 @@ const SECRET_NOT_FOUND: &str = "SecretNotFound";
 pub(super) fn is_effect(problem: &Problem, warnings: &[Problem], etcd: &Etcd) -> bool {
     let has_formed = etcd.status.iter().any(|status| status.cluster_id.is_some());
     let is_of_member = summaries(etcd).any(|summary| summary.name == problem.about);
-    let is_unspecific = reasons::passing(&problem.reason) == Passing::Always;
+    let is_unspecific = Passing::of(&problem.reason) == Passing::Always;
     let is_fault = |error: &Problem| member_fault::ALL.contains(&error.reason.as_str());
     let causes = |error: &Problem| match problem.reason.as_str() {
         tls_ready::MISSING => error.reason == SECRET_NOT_FOUND,

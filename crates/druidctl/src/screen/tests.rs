@@ -19,7 +19,7 @@ fn assert_fits(screen: &str) {
 #[test]
 fn shows_a_healthy_etcd() {
     let expected = "\
-● shop/main  Healthy · 3/3 members serve · etcd 3.6.6
+● shop/main  Healthy · 3/3 members serve · etcd 3.6.6 · clients can read and write
 
 MEMBER  ROLE      STATUS   VERSION  DB   IN USE  BEHIND  ALARMS
 main-0  Leader    Serving  3.6.6    2Gi  1.5Gi   0

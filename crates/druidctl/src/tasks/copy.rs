@@ -29,8 +29,7 @@ pub(crate) struct Args {
 #[derive(Debug, Default, clap::Args)]
 #[group(required = true, multiple = true)]
 struct Destination {
-    /// S3, ABS, GCS, Swift, OSS, ECS, OCS or Local. Default: the Etcd's.
-    #[arg(long = "to-provider")]
+    #[arg(long = "to-provider", help = format!("{}. Default: the Etcd's", StoreProvider::choices()))]
     provider: Option<StoreProvider>,
     /// Bucket or container. Default: the Etcd's.
     #[arg(long = "to-container")]

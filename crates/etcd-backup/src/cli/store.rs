@@ -20,8 +20,8 @@ pub struct CommonArgs {
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct StoreArgs {
-    /// Local, S3, GCS, ABS, OSS, Swift, ECS or OCS. Required, unless a file is named instead.
     #[arg(long = "store-provider", value_name = "PROVIDER")]
+    #[arg(help = format!("{}. Required, unless a file is named instead", Provider::choices()))]
     provider: Option<Provider>,
     /// Bucket or container; for Local a folder, absolute or below $HOME. By default $STORAGE_CONTAINER.
     #[arg(long = "store-container", value_name = "NAME", default_value = "", hide_default_value = true)]
@@ -70,8 +70,7 @@ impl SigningArgs {
 /// The store to copy from.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct SourceArgs {
-    /// Local, S3, GCS, ABS, OSS, Swift, ECS or OCS.
-    #[arg(id = "source-store-provider", long, value_name = "PROVIDER")]
+    #[arg(id = "source-store-provider", long, value_name = "PROVIDER", help = Provider::choices())]
     provider: Provider,
     /// Bucket or container. By default $SOURCE_STORAGE_CONTAINER.
     #[arg(

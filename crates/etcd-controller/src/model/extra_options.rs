@@ -6,7 +6,7 @@ mod rules;
 
 use api::{
     duration::GoDuration,
-    etcd_options::{Kind, MANAGED, WITH_FIELD, find},
+    etcd_options::{Kind, MANAGED, field_of, find},
     etcd_version::EtcdVersion,
 };
 use serde_json::Value;
@@ -37,7 +37,7 @@ pub enum OptionError {
 /// Checks an option, and converts its value to that of the configuration file. `version` is that of the image, if
 /// it is known.
 pub fn convert(name: &str, value: &str, version: Option<EtcdVersion>) -> Result<Value, OptionError> {
-    if let Some((_, field)) = WITH_FIELD.iter().find(|(option, _)| *option == name) {
+    if let Some(field) = field_of(name) {
         return Err(OptionError::HasField(field));
     }
     if MANAGED.contains(&name) {
@@ -143,7 +143,7 @@ mod tests {
         let managed = MANAGED
             .iter()
             .copied()
-            .chain(WITH_FIELD.iter().map(|(name, _)| *name));
+            .chain(api::etcd_options::WITH_FIELD.iter().map(|(name, _)| *name));
         let mut names: Vec<_> = OPTIONS.iter().map(|option| option.name).chain(managed).collect();
         let count = names.len();
         names.sort_unstable();

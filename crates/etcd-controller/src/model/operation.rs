@@ -49,7 +49,11 @@ pub(crate) async fn clear(client: &Client, etcd: &Etcd, operation: &str) -> Resu
         let same_spec = |current: &Etcd| {
             (current.uid(), current.metadata.generation) == (etcd.uid(), etcd.metadata.generation)
         };
-        let Some(current) = current.filter(same_spec) else {
+        // Somebody may have asked for another operation meanwhile.
+        let is_same = |current: &Etcd| {
+            same_spec(current) && current.annotations().get(annotation) == etcd.annotations().get(annotation)
+        };
+        let Some(current) = current.filter(is_same) else {
             return Ok(());
         };
         // The resource version is an optimistic lock: a request for a newer spec must not be removed.

@@ -11,11 +11,6 @@ const CONTINUE_AFTER: Duration = Duration::from_secs(2);
 const RECHECK_AFTER: Duration = Duration::from_mins(1);
 /// How long to wait before a failed step is repeated.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// How long a step may fail before that is reported: longer than the 30 seconds for which DNS caches keep the old
-/// address of a replaced pod.
-pub(crate) const FAULT_GRACE_PERIOD: Duration = Duration::from_secs(45);
-/// How long a pod may take to terminate or to start while nothing is known to be wrong with it.
-pub(crate) const START_GRACE_PERIOD: Duration = Duration::from_mins(5);
 /// How long a pod of a new setup may take to serve without a known fault. An autoscaler may add a node, a volume may be
 /// attached to another node, and etcd may open a large database.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_mins(10);

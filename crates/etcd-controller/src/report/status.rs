@@ -4,9 +4,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use api::{
-    conditions::{all_members_ready, ready},
     etcd_version::EtcdVersion,
     labels, names,
+    planned::{FAULT_GRACE_PERIOD, Situation, Symptom},
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberRef, LastError, LastOperation, LastOperationState,
         LastOperationType,
@@ -24,7 +24,7 @@ use crate::{
     model::{
         error::ReconcileError,
         operation::is_observed,
-        progress::{Blockage, FAULT_GRACE_PERIOD, Progress, START_GRACE_PERIOD},
+        progress::{Blockage, Progress},
     },
     objects::{diagnose::Diagnosis, read::member_objects::configuration_refusal},
 };
@@ -92,23 +92,17 @@ impl ReconcileOutcome {
     /// Reports a failed call to a steward as progress instead of an error while members start, as after a hibernation
     /// or in a rollout. Such a call is expected to fail, and is repeated. It stays an error if a member has a fault.
     pub(crate) fn tolerate_starting_members(&mut self, etcd: &Etcd, diagnosis: &Diagnosis, now: Timestamp) {
-        let changed_within = |condition: &Condition, time| {
-            let since = condition.last_transition_time.as_ref();
-            since.is_some_and(|since| now < since.0 + time)
+        let situation = Situation {
+            etcd,
+            records: &[],
+            claims: &[],
+            tasks: None,
+            now,
         };
-        let wakes_up = etcd.spec.replicas > 0
-            && etcd.status.as_ref().and_then(|status| status.had_quorum) == Some(false);
-        // The custodian may not have seen yet that a member is missing.
-        let were_all_ready = etcd
-            .condition(all_members_ready::TYPE)
-            .is_some_and(|all| all.is_true() || changed_within(all, START_GRACE_PERIOD));
-        let has_just_started = etcd
-            .condition(ready::TYPE)
-            .is_some_and(|ready| ready.is_true() && changed_within(ready, FAULT_GRACE_PERIOD));
-        let are_starting = wakes_up || has_just_started || (diagnosis.misses_members() && were_all_ready);
+        let misses_members = diagnosis.misses_members();
         if let Self::Unfinished(Progress::Blocked { code, description }) = self
             && [StewardError::UNREACHABLE, StewardError::PRECONDITION].contains(code)
-            && are_starting
+            && situation.excuse(Symptom::FailedCall { misses_members }).is_some()
             && diagnosis.faults.is_empty()
         {
             let description = format!("members are starting, and until then {description}");

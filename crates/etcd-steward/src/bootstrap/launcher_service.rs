@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use api::conditions::member as condition;
+use api::conditions::{cause, member as condition};
 use futures::Stream;
 use steward_proto::v1::{
     Endpoint, Exited, Hello, RunRequest, RunResponse, Start, Stop,
@@ -230,6 +230,7 @@ fn describe_crash_loop(
         (condition::NOT_SERVING, "")
     };
     let cause = match last.error.as_str() {
+        _ if last.out_of_memory && last.signal != 0 => format!("it {}", cause::OUT_OF_MEMORY),
         "" => "see its log".to_owned(),
         error => error
             .chars()
@@ -365,6 +366,7 @@ mod tests {
         let service = service_of(context);
         let killed = Exited {
             signal: 9,
+            out_of_memory: true,
             ..Exited::default()
         };
         for _ in 0..4 {
@@ -375,7 +377,7 @@ mod tests {
         let ready = status.read(|status| find_condition(&status.conditions, condition::READY).cloned());
         let message = ready.unwrap().message;
         assert!(
-            message.contains("4 times, the last time with signal 9"),
+            message.contains("4 times, the last time with signal 9: it runs out of memory"),
             "{message}"
         );
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::{
     conditions::member as condition,
+    planned::is_expected_wait,
     v1alpha1::{ConditionStatus, EtcdMemberStatus, MemberState, MemberSubState},
 };
 use tokio::time::Instant;
@@ -22,20 +23,6 @@ const WAITS_FOR_PEERS: [&str; 5] = [
 ];
 /// After this time without progress, an Event says what the member waits for.
 const PUBLISH_AFTER: Duration = Duration::from_secs(20);
-/// The reasons for waits that are part of a planned change, and so get an Event of type Normal at first. If such a
-/// change is stuck, the etcd-controller reports the cause within a minute.
-const EXPECTED_WAITS: [&str; 7] = [
-    condition::CONFIG_OUTDATED,
-    condition::DATA_UNCONFIRMED,
-    condition::FIRST_MEMBER_RESTORING,
-    condition::MEMBERS_UNKNOWN,
-    condition::RECOVERING,
-    condition::SCALED_IN,
-    condition::WAITING_TO_JOIN,
-];
-/// After this time, an expected wait gets a Warning. It is long because the wait may include the restore or the join of
-/// another member.
-const EXPECTED_WAIT_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Reports a wait in the member's conditions and in Events.
 pub(super) struct WaitReport {
@@ -108,7 +95,7 @@ enum EventType {
 impl EventType {
     /// The Event that is due after waiting so long for `reason`; `None` while the wait is too short to report.
     fn after(waited: Duration, reason: &str) -> Option<Self> {
-        let is_expected = EXPECTED_WAITS.contains(&reason) && waited < EXPECTED_WAIT_TIMEOUT;
+        let is_expected = is_expected_wait(reason, waited);
         (waited >= PUBLISH_AFTER).then_some(if is_expected { Self::Normal } else { Self::Warning })
     }
 }

@@ -34,6 +34,7 @@ use super::{
     restored_keys,
     status::{is_locked_out, is_ready},
     status_client::StatusClient,
+    stored_voters::describe_unreachable_peers,
 };
 use crate::{
     etcd::{CALL_TIMEOUT, EtcdError},
@@ -62,6 +63,8 @@ pub struct Monitor {
     /// Size of the database in bytes when etcd last answered; `None` when it wasn't running since.
     last_db_size: Option<u64>,
     forecast: Forecast,
+    /// Since when the member lacks a quorum, or when it has last dialed its peers for that, and what it has found.
+    unreachable_peers: Option<(Instant, Option<String>)>,
 }
 
 /// One run of the etcd process.
@@ -114,6 +117,7 @@ impl Monitor {
             reported_percent: None,
             last_db_size: None,
             forecast: Forecast::default(),
+            unreachable_peers: None,
             context,
         }
     }
@@ -174,6 +178,7 @@ impl Monitor {
                     return;
                 }
                 self.refresh_lag(&answer).await;
+                self.refresh_unreachable_peers(answer.leader() != 0).await;
                 self.report_answer(&answer, config);
                 restored_keys::count(&self.context.connector, &self.context.status).await;
             }
@@ -219,6 +224,19 @@ impl Monitor {
             lag::FOLLOWER_INTERVAL
         };
         self.lag.refresh(interval).await;
+    }
+
+    /// Dials the other members while a quorum is missing for longer than an election takes. That is done only now and then,
+    /// because each attempt makes them log a broken connection.
+    async fn refresh_unreachable_peers(&mut self, has_leader: bool) {
+        self.unreachable_peers = match self.unreachable_peers.take() {
+            _ if has_leader && !*self.quorum_lost.borrow() => None,
+            None => Some((Instant::now(), None)),
+            Some((at, _)) if at.elapsed() >= lag::FOLLOWER_INTERVAL => {
+                Some((Instant::now(), describe_unreachable_peers(&self.context).await))
+            }
+            recent => recent,
+        };
     }
 
     /// Reports a learner whose etcd doesn't answer yet, by what has arrived on disk.

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use api::steward::ClusterConfig;
+use api::{conditions::cause, steward::ClusterConfig};
 use etcd_storage::{schema::StoredMember, validate::DataDir};
 use futures::future::join_all;
 use tokio::sync::watch;
 
-use super::quorum::Voters;
+use super::{context::MemberContext, quorum::Voters};
 use crate::etcd::{Connector, hex_id};
 
 /// The voters that the member's data listed when etcd was last started. Clones share them.
@@ -74,25 +74,46 @@ impl StoredVoters {
             return Some(text);
         }
         let others = list.voters.iter().filter(|voter| voter.id != list.own_id);
-        let dials = others.map(|voter| async move {
-            let dials = voter.peer_urls.iter().map(|url| connector.is_listening(url));
-            let listens = join_all(dials).await.contains(&true);
-            (!listens).then(|| display_name(voter))
-        });
-        let mut silent: Vec<_> = join_all(dials).await.into_iter().flatten().collect();
-        silent.sort();
+        let silent = unreachable(
+            others.map(|voter| (display_name(voter), &voter.peer_urls[..])),
+            connector,
+        )
+        .await;
         let voters = Voters {
             total: list.voters.len(),
             serving: list.voters.len() - silent.len(),
         };
         (!voters.have_quorum()).then(|| {
             format!(
-                "etcd waits for a quorum: nothing listens for its peers at {}. Bring them back with their \
-                 volumes",
+                "etcd waits for a quorum: it {} {}",
+                cause::PEERS_UNREACHABLE,
                 silent.join(", ")
             )
         })
     }
+}
+
+/// Describes the wanted members, other than this one, whose peer ports take no connection. `None` if all do.
+pub(super) async fn describe_unreachable_peers(context: &MemberContext) -> Option<String> {
+    let others = context
+        .cluster
+        .members
+        .iter()
+        .filter(|member| member.name != context.member.name);
+    let peers = others.map(|member| (member.name.clone(), &member.peer_urls[..]));
+    let silent = unreachable(peers, &context.connector).await;
+    (!silent.is_empty()).then(|| format!("it {} {}", cause::PEERS_UNREACHABLE, silent.join(", ")))
+}
+
+/// The names of the `peers` at none of whose URLs a process accepts a connection.
+async fn unreachable(peers: impl Iterator<Item = (String, &[String])>, connector: &Connector) -> Vec<String> {
+    let dials = peers.map(|(name, urls)| async move {
+        let dials = urls.iter().map(|url| connector.is_listening(url));
+        (!join_all(dials).await.contains(&true)).then_some(name)
+    });
+    let mut silent: Vec<_> = join_all(dials).await.into_iter().flatten().collect();
+    silent.sort();
+    silent
 }
 
 /// Describes the case that a quorum is impossible, because too few of the voters are wanted.

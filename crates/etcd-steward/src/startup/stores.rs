@@ -118,7 +118,7 @@ fn store_config(spec: &StoreSpec, role: StoreRole) -> anyhow::Result<Option<Stor
     let container = spec.container().unwrap_or_default();
     Ok(Some(StoreConfig {
         role,
-        ..StoreConfig::new(provider.as_str().parse()?, container, spec.prefix.clone())
+        ..StoreConfig::new(provider, container, spec.prefix.clone())
     }))
 }
 

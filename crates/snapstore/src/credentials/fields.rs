@@ -95,7 +95,22 @@ impl CredentialFields {
 
     /// A required value of one line. It may be a word like `none`, which people choose where their server takes any.
     pub(crate) fn require(&self, name: &str) -> Result<String> {
-        let line = self.line(name)?.ok_or_else(|| self.error(name, "is missing"))?;
+        let missing = || {
+            let found: Vec<_> = self
+                .fields
+                .iter()
+                .filter(|field| !field.value.is_empty())
+                .map(|field| field.name.as_str())
+                .collect();
+            match &found[..] {
+                [] => self.error(name, "is missing"),
+                found => self.error(
+                    name,
+                    format!("is missing, and those found are {:.300}", found.join(", ")),
+                ),
+            }
+        };
+        let line = self.line(name)?.ok_or_else(missing)?;
         if !is_set(&line) {
             warn!(
                 key = name,

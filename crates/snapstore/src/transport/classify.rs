@@ -40,6 +40,9 @@ const CODES: &[(ErrorKind, &[&str])] = &[
             "KeyDisabled",
             "KeyPendingDeletion",
             "orgPolicyConstraintFailed",
+            // An unknown key, which Versity's gateway and Ceph answer with status 404.
+            "XAdminUserNotFound",
+            "NoSuchUser",
         ],
     ),
     (
@@ -165,6 +168,12 @@ mod tests {
             "ObjectLockConfigurationNotFoundError",
             "Object Lock configuration does not exist for this bucket.",
             ErrorKind::NotFound,
+        ),
+        (
+            404,
+            "XAdminUserNotFound",
+            "No user exists with the provided access key ID.",
+            ErrorKind::AccessDenied,
         ),
         (400, "NotImplemented", "", ErrorKind::Unsupported),
         (400, "Throttling", "", ErrorKind::Throttled),

@@ -199,7 +199,12 @@ fn wrong_region(
 fn credentials(document: &ErrorDocument) -> Option<String> {
     let is_unknown = matches!(
         document.code.as_str(),
-        "AuthenticationFailed" | "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "invalid_grant"
+        "AuthenticationFailed"
+            | "InvalidAccessKeyId"
+            | "SignatureDoesNotMatch"
+            | "invalid_grant"
+            | "XAdminUserNotFound"
+            | "NoSuchUser"
     );
     is_unknown.then(|| "the store doesn't accept the key: correct it in the store's Secret".to_owned())
 }

@@ -145,7 +145,7 @@ async fn azure_lists_without_details() {
         None => empty_bucket(request),
     })
     .await;
-    let store = stub.config(Provider::Azure).open_without_manifests().unwrap();
+    let store = stub.config(Provider::Abs).open_without_manifests().unwrap();
     assert!(store.list().await.unwrap().is_empty());
 }
 

@@ -41,7 +41,7 @@ async fn list(provider: Provider, versioned: bool, pages: Vec<Page>) -> (Result<
                 Provider::S3 if versioned => s3_versions(&[], "<IsTruncated>false</IsTruncated>"),
                 Provider::S3 => s3(&[], "<IsTruncated>false</IsTruncated>"),
                 Provider::Gcs => gcs(&[], ""),
-                Provider::Azure => azure(&[], "<NextMarker/>"),
+                Provider::Abs => azure(&[], "<NextMarker/>"),
                 _ => "[]".to_owned(),
             });
         }
@@ -207,7 +207,7 @@ fn faulty_listings_of_versions() -> Vec<FaultyListing> {
 }
 
 fn faulty_listings_of_others() -> Vec<FaultyListing> {
-    let (g, a, w) = (Provider::Gcs, Provider::Azure, Provider::Swift);
+    let (g, a, w) = (Provider::Gcs, Provider::Abs, Provider::Swift);
     vec![
         (g, false, "the same token", vec![gcs(&[1], "a"), gcs(&[2], "a")]),
         (g, false, "the same page", vec![gcs(&[1], "a"), gcs(&[1], "b")]),
@@ -312,7 +312,7 @@ async fn all_pages_are_listed() {
             vec![gcs(&[1, 2], "a"), gcs(&[], "b"), gcs(&[3], "")],
         ),
         (
-            Provider::Azure,
+            Provider::Abs,
             false,
             vec![azure(&[1, 2], &azure_more("a")), azure(&[3], "<NextMarker />")],
         ),

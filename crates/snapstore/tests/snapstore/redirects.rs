@@ -38,7 +38,7 @@ async fn errors(store: &SnapshotStore) -> Vec<Error> {
 #[tokio::test]
 async fn redirects_are_not_followed() {
     let other = Stub::start(|_, _| ok("")).await;
-    for provider in [Provider::S3, Provider::Gcs, Provider::Azure, Provider::Swift] {
+    for provider in [Provider::S3, Provider::Gcs, Provider::Abs, Provider::Swift] {
         for status in [301, 302, 303, 307, 308] {
             let location = format!("{}/b/key?token=secret", other.endpoint());
             let stub = Stub::start(move |request, _| {

@@ -196,7 +196,7 @@ async fn errors_name_a_wrong_clock() {
         .timestamp_to_rfc9110_string(&date)
         .unwrap();
     let skewed = "<Error><Code>RequestTimeTooSkewed</Code><Message>too large</Message></Error>";
-    for (provider, body) in [(Provider::S3, skewed), (Provider::S3, ""), (Provider::Azure, "")] {
+    for (provider, body) in [(Provider::S3, skewed), (Provider::S3, ""), (Provider::Abs, "")] {
         let date = date.clone();
         let stub = Stub::start(move |_, _| {
             response(
@@ -241,7 +241,7 @@ pub(crate) fn object(size: u64) -> Object {
 
 #[tokio::test]
 async fn objects_must_have_the_listed_size() {
-    for provider in [Provider::S3, Provider::Gcs, Provider::Azure, Provider::Swift] {
+    for provider in [Provider::S3, Provider::Gcs, Provider::Abs, Provider::Swift] {
         for listed in [10, 99, 101, 1000] {
             let stub = Stub::start(|request, _| {
                 crate::stub::keystone(request).unwrap_or_else(|| {
@@ -281,7 +281,7 @@ async fn endless_responses_are_not_read() {
         let piece = Bytes::from(vec![b' '; 1 << 20]);
         Answer::from_stream(stream::repeat(piece).map(Ok::<_, std::io::Error>))
     };
-    for provider in [Provider::S3, Provider::Gcs, Provider::Azure, Provider::Swift] {
+    for provider in [Provider::S3, Provider::Gcs, Provider::Abs, Provider::Swift] {
         for (status, kind) in [(403, ErrorKind::AccessDenied), (200, ErrorKind::BadResponse)] {
             let stub = Stub::start(move |request, _| {
                 crate::stub::keystone(request).unwrap_or_else(|| {

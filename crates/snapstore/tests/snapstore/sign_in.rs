@@ -124,9 +124,9 @@ async fn azure_takes_the_account_from_the_endpoint() {
         ("AZURE_CLIENT_SECRET", "s"),
     ] {
         let variables = [("AZURE_CLIENT_ID", "id"), ("AZURE_TENANT_ID", "tenant"), proof];
-        signs_in(Provider::Azure, &variables, "Bearer entra").await;
+        signs_in(Provider::Abs, &variables, "Bearer entra").await;
     }
-    signs_in(Provider::Azure, &[], "Bearer managed").await;
+    signs_in(Provider::Abs, &[], "Bearer managed").await;
 }
 
 #[tokio::test]

@@ -77,7 +77,7 @@ async fn read(provider: Provider, piece: usize, pause: Duration, size: usize) ->
 
 #[tokio::test]
 async fn reads_below_the_minimum_rate_fail() {
-    for provider in [Provider::S3, Provider::Gcs, Provider::Azure, Provider::Swift] {
+    for provider in [Provider::S3, Provider::Gcs, Provider::Abs, Provider::Swift] {
         let begun = Instant::now();
         let error = read(provider, 1, Duration::from_millis(50), 5000)
             .await
@@ -101,7 +101,7 @@ async fn reads_below_the_minimum_rate_fail() {
 
 #[tokio::test]
 async fn slow_reads_above_the_minimum_rate_succeed() {
-    for provider in [Provider::S3, Provider::Gcs, Provider::Azure, Provider::Swift] {
+    for provider in [Provider::S3, Provider::Gcs, Provider::Abs, Provider::Swift] {
         // 2.5 s, at ten times the limit.
         let size = read(provider, 10_000, Duration::from_millis(50), 500_000)
             .await

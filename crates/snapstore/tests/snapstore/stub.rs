@@ -94,7 +94,7 @@ impl Stub {
     pub(crate) fn config_with(&self, provider: Provider, fields: &[(&str, &str)]) -> StoreConfig {
         let auth = self.endpoint();
         let (variable, common): (_, &[(&str, &str)]) = match provider {
-            Provider::Azure => (
+            Provider::Abs => (
                 "AZURE_APPLICATION_CREDENTIALS_JSON",
                 &[("storageAccount", "a"), ("storageKey", "c2VjcmV0")],
             ),

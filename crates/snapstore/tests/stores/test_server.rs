@@ -41,7 +41,7 @@ impl TestServer {
     pub(crate) fn azure() -> Self {
         Self::new(
             "azurite",
-            Provider::Azure,
+            Provider::Abs,
             "AZURE_APPLICATION_CREDENTIALS",
             "secret",
         )

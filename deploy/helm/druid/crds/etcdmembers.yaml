@@ -672,6 +672,12 @@ spec:
                 - Starting
                 - Started
                 type: string
+              stillFull:
+                description: >-
+                  Why the alarm `NOSPACE` stays, once this member's steward has tried in vain to
+                  make room.
+                maxLength: 1024
+                type: string
               storageVersion:
                 description: >-
                   Version of etcd that the data is for, as etcd reports it from 3.6 on. It

@@ -1239,6 +1239,11 @@ spec:
                             maxItems: 20
                             type: array
                         type: object
+                      exact:
+                        description: >-
+                          True if the task has followed `exact`. Releases before 0.5.0 ignore that
+                          setting.
+                        type: boolean
                       identical:
                         description: Keys that have the value of the backups already.
                         properties:
@@ -1259,7 +1264,7 @@ spec:
                       leased:
                         description: >-
                           Keys that are left alone, because they had a lease at the point, or have one
-                          now. With `exact`, only those whose lease of then has ended.
+                          now. With `exact`, only those whose lease of then has ended, and that are missing.
                         properties:
                           count:
                             description: The number of keys.

@@ -91,7 +91,6 @@ spec:
                         The beginning of the keys, like `/app/`. It ends with one of `/:._-`, unless
                         `partial` is set.
                       maxLength: 256
-                      minLength: 1
                       type: string
                   required:
                   - access
@@ -103,12 +102,13 @@ spec:
                     optionalOldSelf: true
                     rule: >-
                       oldSelf.hasValue() || (self.prefix.matches('[-/:._]$') || (has(self.partial) &&
-                      self.partial))
+                      self.partial && self.prefix != ''))
                   - fieldPath: .prefix
                     message: "must end with a slash or one of : . _ -, and needs no wildcard: /app would also cover the keys of /apple. If you want that, add partial: true"
                     rule: >-
-                      (self.prefix.matches('[-/:._]$') || (has(self.partial) && self.partial)) ||
-                      !(oldSelf.prefix.matches('[-/:._]$') || (has(oldSelf.partial) && oldSelf.partial))
+                      (self.prefix.matches('[-/:._]$') || (has(self.partial) && self.partial &&
+                      self.prefix != '')) || !(oldSelf.prefix.matches('[-/:._]$') || (has(oldSelf.partial)
+                      && oldSelf.partial && oldSelf.prefix != ''))
                 maxItems: 32
                 type: array
                 x-kubernetes-list-map-keys:

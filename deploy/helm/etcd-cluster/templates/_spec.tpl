@@ -2,6 +2,11 @@
 
 {{- define "etcd-cluster.spec" -}}
 {{- $global := .Values.global | default dict }}
+{{- range $key, $size := pick .Values "quota" "storageCapacity" }}
+{{- if not (regexMatch "^([0-9]+([.][0-9]+)?([KMGT]i|[kMGT]))?$" ($size | default "")) }}
+{{- fail (printf "the value `%s` is %q: write a size with one of Kubernetes' units, such as 512Mi or 2Gi" $key $size) }}
+{{- end }}
+{{- end }}
 {{- $spec := include "etcd-cluster.withoutEmpty" (dict
   "storageCapacity" .Values.storageCapacity
   "storageClass" (coalesce .Values.storageClass $global.defaultStorageClass $global.storageClass)

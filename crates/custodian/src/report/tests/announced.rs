@@ -19,7 +19,6 @@ fn warnings(first: &TestCluster, states: &[(i64, &TestCluster)]) -> Vec<Vec<&'st
         let mut events = transitions::between(&before, &after, None);
         let change = Change {
             cluster: &cluster.observed(),
-            before: &before,
             after: &after,
             now,
         };

@@ -84,32 +84,26 @@ fn label(option: &str) -> String {
 
 /// Druid has other defaults for these than etcd, so they are carried over even if the old members don't set them.
 fn with_other_defaults(account: &mut Account, source: &Source) {
-    let mut carry = |option: &str, field: &[&str], value: Value| account.carry(&label(option), field, value);
     let quota = source.quota().map(quantity::from_bytes);
-    carry(
-        "quota-backend-bytes",
-        &["etcd", "quota"],
-        quota.map_or_else(
-            || json!(source.option("quota-backend-bytes")),
-            |quota| json!(quota),
-        ),
+    let quota = quota.map_or_else(
+        || json!(source.option("quota-backend-bytes")),
+        |quota| json!(quota),
     );
-    carry(
-        "auto-compaction-mode",
-        &["sharedConfig", "autoCompactionMode"],
-        json!(source.option("auto-compaction-mode").unwrap_or("periodic")),
-    );
+    carry(account, "quota-backend-bytes", quota);
+    let mode = source.option("auto-compaction-mode").unwrap_or("periodic");
+    carry(account, "auto-compaction-mode", mode);
     // etcd keeps all history by default, and clients may rely on that.
-    carry(
-        "auto-compaction-retention",
-        &["sharedConfig", "autoCompactionRetention"],
-        json!(source.option("auto-compaction-retention").unwrap_or("0")),
-    );
-    carry(
-        "enable-grpc-gateway",
-        &["etcd", "enableGRPCGateway"],
-        json!(source.option("enable-grpc-gateway").is_none_or(is_true)),
-    );
+    let retention = source.option("auto-compaction-retention").unwrap_or("0");
+    carry(account, "auto-compaction-retention", retention);
+    let has_gateway = source.option("enable-grpc-gateway").is_none_or(is_true);
+    carry(account, "enable-grpc-gateway", has_gateway);
+}
+
+/// Carries an option over to its own field of the spec.
+fn carry(account: &mut Account, option: &str, value: impl Into<Value>) {
+    let field = etcd_options::field_of(option.trim_start_matches("experimental-")).unwrap_or_default();
+    let path: Vec<_> = field.split('.').skip(1).collect();
+    account.carry(&label(option), &path, value.into());
 }
 
 fn extra_option(account: &mut Account, old: Old<'_>, option: &EtcdOption, value: &str) {
@@ -149,11 +143,9 @@ fn other_option(account: &mut Account, old: Old<'_>, written: &Value, option: &s
         _ if OFF.contains(&option) && !is_true(value) && value != "on" && value != "readonly" => {
             account.needless(name, "The new members have it off too");
         }
-        "backend-bbolt-freelist-type" => account.carry(name, &["etcd", "backendBboltFreelistType"], value),
-        "enable-pprof" => account.carry(name, &["backup", "enableProfiling"], true),
-        "metrics" => account.carry(name, &["etcd", "metrics"], value),
+        "enable-pprof" => carry(account, option, true),
         "snapshot-count" => match value.parse::<i64>() {
-            Ok(count) => account.carry(name, &["etcd", "snapshotCount"], count),
+            Ok(count) => carry(account, option, count),
             Err(_) => account.dropped(name, "A script computes it, so set spec.etcd.snapshotCount"),
         },
         "peer-skip-client-san-verification" if written["etcd"]["peerUrlTls"].is_object() => {
@@ -171,6 +163,10 @@ fn other_option(account: &mut Account, old: Old<'_>, written: &Value, option: &s
                 name,
                 "Druid gives each member its name, addresses, certificates and data",
             );
+        }
+        // The two sections on TLS of a configuration file have fields too, but the user's file has the certificates.
+        plain if etcd_options::field_of(plain).is_some() && !plain.ends_with("-transport-security") => {
+            carry(account, option, value)
         }
         _ if OF_BITNAMI.contains(&option) => account.needless(name, "Only Bitnami's scripts read it"),
         _ => account.dropped(name, &effect(option)),

@@ -100,7 +100,7 @@ pub(crate) async fn change_version(
         layout.etcd_image.clone_from(&change.image);
         if step != VersionStep::Apply {
             let note = format!("the members change to etcd {wanted}, one after the other");
-            let events = ctx.operator.events.apart();
+            let events = &ctx.operator.events;
             events.normal(etcd, "Update", "UpdatingEtcd", note).await;
         }
     }
@@ -181,8 +181,8 @@ fn refused_for_v2_data(etcd: &Etcd, wanted: EtcdVersion, pod: &str, found: &str)
         code: "V2DataFound",
         description: format!(
             "the members keep their version, because etcd {wanted} doesn't start on the v2 data of {pod}: {found}. Backups \
-             have no v2 data. To drop it, stop the clients, run `druidctl snapshot {path}`, and go back to that snapshot with \
-             `druidctl rewind {path} --snapshot NAME`"
+             have no v2 data. To drop it, stop the clients, run `druidctl snapshot {path}`, and rewind the cluster to \
+             the snapshot that it names"
         ),
     }
 }

@@ -19,6 +19,7 @@ use api::{
     Namespaced as _,
     conditions::member_fault::UNSCHEDULABLE,
     labels::annotation::SKIP_PREFLIGHT,
+    planned::{FAULT_GRACE_PERIOD, RESTART_TIMEOUT},
     v1alpha1::{Etcd, LastError, Rollback},
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -34,7 +35,7 @@ use crate::{
     model::{
         error::ReconcileError,
         per_etcd::PerEtcd,
-        progress::{Blockage, FAULT_GRACE_PERIOD, Progress, START_GRACE_PERIOD, STOP_TIMEOUT},
+        progress::{Blockage, Progress, STOP_TIMEOUT},
     },
     objects::read::pods::{is_ready, pod_condition, waiting_reason},
 };
@@ -121,7 +122,7 @@ impl Obstacle {
             Progress::Blocked { description, .. } => (description.as_str(), FAULT_GRACE_PERIOD),
             _ => (
                 "etcd hasn't converted its data for the earlier version",
-                START_GRACE_PERIOD,
+                RESTART_TIMEOUT,
             ),
         };
         let description = format!("outdated pods aren't replaced, because {cause}");
@@ -136,12 +137,12 @@ impl Obstacle {
     /// A member has to serve first.
     pub(super) fn member(member: &Member, pod: Option<&Pod>) -> Self {
         let (state, grace_period) = match (member.health, pod.and_then(fault_of)) {
-            (Health::NoPod, _) => ("its pod is missing or terminates", START_GRACE_PERIOD),
+            (Health::NoPod, _) => ("its pod is missing or terminates", RESTART_TIMEOUT),
             (_, Some(fault)) => (fault, FAULT_GRACE_PERIOD),
             (Health::Degraded, _) => ("its steward isn't ready", FAULT_GRACE_PERIOD),
             (Health::Stuck | Health::Interrupted, _) => ("its etcd doesn't serve", FAULT_GRACE_PERIOD),
             _ if pod.is_some_and(is_ready) => ("it lags, or doesn't answer the others", FAULT_GRACE_PERIOD),
-            _ => ("its pod isn't ready", START_GRACE_PERIOD),
+            _ => ("its pod isn't ready", RESTART_TIMEOUT),
         };
         let name = &member.name;
         let description = format!(

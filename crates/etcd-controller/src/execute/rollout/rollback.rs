@@ -33,6 +33,7 @@ use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Pod},
 };
+use kube::ResourceExt as _;
 use operator::cache::decoded;
 use service::{backoff, clock};
 use tracing::{info, warn};
@@ -90,8 +91,10 @@ pub(super) fn withheld(ctx: StepContext<'_>, etcd: &Etcd, set: &StatefulSet) -> 
 
 fn rolled_back(record: &LastServed, set: &StatefulSet) -> Option<Rollback> {
     let message = format!(
-        "the change is rolled back, because {}. Correct the spec, or remove the cause and run `druidctl restart` to try again",
-        record.failure.as_ref()?
+        "the change is rolled back, because {}. Correct the spec, or remove the cause and run `druidctl restart {}/{}` to try again",
+        record.failure.as_ref()?,
+        set.namespace().unwrap_or_default(),
+        set.name_any()
     );
     Some(report(RollbackState::RolledBack, message, set))
 }

@@ -176,21 +176,15 @@ fn of_condition(name: &str, condition: &Condition) -> Finding {
         | reason::RECOVERING
         | reason::SCALED_IN
         | reason::CONFIG_OUTDATED => Finding::Delay(format!("{name} doesn't serve yet ({why})")),
-        reason::NOT_SERVING => Finding::Fault(fault(
-            member_fault::ETCD_FAILING,
-            "; check etcd's options, certificates and volume",
-        )),
+        reason::NOT_SERVING => Finding::Fault(fault(member_fault::ETCD_FAILING, "")),
         // The data is intact, so this is no lost member, and nobody is advised to recover the cluster.
         reason::VOLUME_UNWRITABLE => Finding::Fault(fault(
             member_fault::ETCD_FAILING,
             "; for a full volume, raise spec.storageCapacity",
         )),
-        reason::NO_LEADER | reason::NO_QUORUM => Finding::NeedsOthers(fault(
-            member_fault::MEMBER_NOT_SERVING,
-            "; check the other members, and the network between them. On the volumes of a larger Etcd, begin with its \
-             number of replicas",
-        )),
-        reason::QUORUM_MISSING
+        reason::NO_LEADER
+        | reason::NO_QUORUM
+        | reason::QUORUM_MISSING
         | reason::CORRUPT_ALARM
         | reason::MEMBERS_UNKNOWN
         | reason::WAITING_TO_JOIN

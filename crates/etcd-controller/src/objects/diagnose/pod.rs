@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use api::{conditions::member_fault, image::is_pull_failure};
+use api::{
+    conditions::{cause, member_fault},
+    image::is_pull_failure,
+};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use kube::ResourceExt as _;
@@ -134,7 +137,7 @@ pub(crate) fn has_failed_to_pull(pod: &Pod, image: &str, now: Timestamp) -> bool
 
 fn crash(pod: &str, container: &str, exit: &ContainerStateTerminated) -> Blockage {
     let what = if exit.reason.as_deref() == Some("OOMKilled") {
-        "runs out of memory (OOMKilled): raise the memory in its resources".to_owned()
+        format!("{} (OOMKilled)", cause::OUT_OF_MEMORY)
     } else {
         let cause = exit.message.as_deref().and_then(last_error);
         let cause = cause

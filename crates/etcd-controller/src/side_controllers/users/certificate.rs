@@ -210,7 +210,8 @@ impl<'a> ClientPort<'a> {
             );
             format!(
                 "the issuer has a new CA, which the members trust once their own certificates are renewed: to have that \
-                 now, delete the Secrets {server} and {client}, and run `druidctl reconcile` for Etcd {etcd}"
+                 now, delete the Secrets {server} and {client}, and run `druidctl reconcile {}/{etcd}`",
+                self.etcd.namespace().unwrap_or_default()
             )
         } else {
             "the members are yet to load a new CA".to_owned()

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use api::{
     Namespaced,
-    conditions::tls_ready as condition,
+    conditions::{cause, tls_ready as condition},
     etcd_version::EtcdVersion,
     names,
     v1alpha1::{Condition, ConditionStatus, Etcd, find_condition},
@@ -68,6 +68,12 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
     faults.sort();
     let found = if let Some((fault, _)) = faults.first() {
         let mut texts: Vec<_> = faults.iter().map(|(_, text)| text.clone()).collect();
+        let mut served = tls.iter().flat_map(|tls| &tls.validities);
+        if etcd.spec.replicas > 0
+            && served.any(|(port, validity)| *port == "client" && !validity.contains(&now.as_second()))
+        {
+            texts.insert(0, cause::CLIENTS_REFUSE_CERTIFICATE.to_owned());
+        }
         let waiting = rotation.filter(|rotation| rotation.step != RotationStep::Refused);
         texts.extend(waiting.map(ToString::to_string));
         texts.extend(is_skip_ignored(etcd).then(|| SKIP_IS_IGNORED.to_owned()));

@@ -73,10 +73,14 @@ async fn newest_state(backups: &mut Backups) -> Result<Option<(String, i64)>, Re
 }
 
 fn describe(source: &BackupSource, error: &(dyn Error + 'static)) -> String {
+    // The member's own reason is the same for all failures of the store. druidctl chooses its advice by this one.
+    let reason = snapstore::ErrorKind::of_cause(error)
+        .map(|kind| format!(" ({})", kind.reason()))
+        .unwrap_or_default();
     let (location, error) = (source.store.location(), error_chain(error));
     warn!(location, error, "failed to read the backup store");
     match &source.endpoint {
-        Some(endpoint) => format!("backup store {location} at {endpoint}: {error}"),
-        None => format!("backup store {location}: {error}"),
+        Some(endpoint) => format!("backup store {location} at {endpoint}{reason}: {error}"),
+        None => format!("backup store {location}{reason}: {error}"),
     }
 }

@@ -120,6 +120,9 @@ impl MaintenanceScheduler {
             let note = format!("after {work}, {why}");
             warn!(note, "no room could be made");
             self.publish_warning("NoSpace", &note).await;
+            self.context
+                .status
+                .update(|status| status.still_full = Some(note));
         } else {
             let note = format!("{work} made room: writes are accepted again");
             info!(note, "alarm NOSPACE is cleared");

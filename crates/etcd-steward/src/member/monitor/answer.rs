@@ -61,6 +61,9 @@ impl Monitor {
             }
             status.alarms = alarms_of(answer, |id| id == own_id);
             status.other_alarms = alarms_of(answer, |id| id != own_id && role == Some(MemberRole::Leader));
+            status
+                .still_full
+                .take_if(|_| alarms(answer).all(|(_, alarm)| alarm != Alarm::NoSpace));
             status.observed_config_hash = Some(config.options.clone());
             status.crash_loop = None;
             status.observed_tls_hash = Some(config.trusted_cas.clone()).filter(|hash| !hash.is_empty());
@@ -106,31 +109,35 @@ impl Monitor {
     }
 
     fn report_ready(&self, answer: &StatusResponse, role: Option<&MemberRole>, quorum_lost: bool) {
+        let unreachable = self
+            .unreachable_peers
+            .as_ref()
+            .and_then(|(_, found)| found.as_deref());
         let (ready, reason, message) = match role {
             _ if quorum_lost => (
                 ConditionStatus::False,
                 condition::NO_QUORUM,
-                "etcd answers, and completes no linearizable read: a quorum is missing, or doesn't keep up",
+                format!("etcd answers, and completes no linearizable read: {}", unreachable.unwrap_or("a quorum is missing, or doesn't keep up")),
             ),
             Some(_) if alarms(answer).any(|(_, alarm)| alarm == Alarm::Corrupt) => (
                 ConditionStatus::False,
                 condition::CORRUPT_ALARM,
-                "the cluster has a quorum, but refuses writes until the member with the alarm CORRUPT is replaced",
+                "the cluster has a quorum, but refuses writes until the member with the alarm CORRUPT is replaced".to_owned(),
             ),
             Some(_) => (
                 ConditionStatus::True,
                 condition::SERVING,
-                "etcd answers, and knows its leader",
+                "etcd answers, and knows its leader".to_owned(),
             ),
             None => (
                 ConditionStatus::False,
                 condition::NO_LEADER,
-                "etcd answers, and knows no leader: a quorum is missing",
+                format!("etcd answers, and knows no leader: {}", unreachable.unwrap_or("a quorum is missing")),
             ),
         };
         self.context
             .status
-            .set_condition(condition::READY, ready, reason, message);
+            .set_condition(condition::READY, ready, reason, &message);
     }
 }
 

@@ -21,7 +21,7 @@
 
 use std::time::Duration;
 
-use api::{names, quorum::majority, v1alpha1::Etcd};
+use api::{names, planned::FAULT_GRACE_PERIOD, quorum::majority, v1alpha1::Etcd};
 use futures::future::join_all;
 use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Time};
 use kube::ResourceExt as _;
@@ -30,12 +30,9 @@ use service::{clock, error_chain};
 use steward_client::{StewardError, locator, store_check::stop_limit};
 use steward_proto::v1::{ClosedDatabase, HoldAction, HoldEtcdResponse};
 
-use crate::{
-    model::progress::FAULT_GRACE_PERIOD,
-    objects::{
-        context::StepContext,
-        read::pods::{list_pods, running_container},
-    },
+use crate::objects::{
+    context::StepContext,
+    read::pods::{list_pods, running_container},
 };
 
 /// How far the members are with stopping.

@@ -1,5 +1,4 @@
-//! Reads from a member's record and claim whether Druid has announced that the member stops. The custodian and druidctl
-//! both tell a planned stop from a fault by this.
+//! Reads from a member's record and claim whether Druid has announced that the member stops.
 
 use std::time::Duration;
 
@@ -25,7 +24,7 @@ impl EtcdMemberStatus {
 
 /// Why Druid has stopped a member, or hasn't started it yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AnnouncedStop {
+pub(super) enum AnnouncedStop {
     /// The member joins the cluster, or leaves it.
     MembershipChange,
     /// The cluster is recovered or rewound.
@@ -41,7 +40,7 @@ pub enum AnnouncedStop {
 impl AnnouncedStop {
     /// The announcement that explains a stop at the time `stopped_at`. That of a pod's replacement stays on the record
     /// or the claim, so it explains no stop at another time, or at an unknown one.
-    pub fn of(
+    pub(super) fn of(
         cluster: &EtcdStatus,
         record: &EtcdMember,
         claim: Option<&PersistentVolumeClaim>,
@@ -99,7 +98,7 @@ fn is_volume_replaced(cluster: &EtcdStatus, claim: &PersistentVolumeClaim, at: T
 
 /// Whether an announcement at one of these times can explain a stop at the other. They come from different clocks, so
 /// their order doesn't count.
-pub fn is_close(one: Timestamp, other: Timestamp) -> bool {
+fn is_close(one: Timestamp, other: Timestamp) -> bool {
     one.duration_since(other).unsigned_abs() < VALIDITY
 }
 

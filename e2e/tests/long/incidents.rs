@@ -1,0 +1,328 @@
+//! Incidents as somebody on call meets them. The first screen of `druidctl status` has to name the cause, and the command in its
+//! next step has to work when it is pasted.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use api::v1alpha1::Etcd;
+use e2e::{
+    TestNamespace,
+    namespace::{etcd, has, run},
+    store::Store,
+    tasks::snapshot,
+    tls::tls,
+};
+use k8s_openapi::api::{core::v1::Secret, networking::v1::NetworkPolicy};
+use kube::api::{Patch, PatchParams};
+use serde_json::{Value, json};
+use testkit::{
+    eventually::{eventually, eventually_within},
+    machine::{built_binary, execute},
+};
+use tokio::process::Command;
+
+use crate::druidctl::Druidctl;
+
+const PATIENCE: Duration = Duration::from_mins(6);
+
+struct Screen(String);
+
+impl Screen {
+    /// Waits until the headline has `clients`, and the first problem has `cause` and a step with `step`.
+    async fn with(ns: &TestNamespace, clients: &str, cause: &str, step: &str) -> Result<Self> {
+        let screen = eventually_within(PATIENCE, async || {
+            let output = Command::new(built_binary("druidctl")?)
+                .args(["-n", &ns.name, "status", "t1"])
+                .output();
+            let screen = Self(String::from_utf8(output.await?.stdout)?);
+            let headline = screen.0.lines().next().unwrap_or_default();
+            let (message, advice) = screen.first_problem().split_once('→').unwrap_or_default();
+            ensure!(
+                headline.contains(clients) && message.contains(cause) && advice.contains(step),
+                "{}",
+                screen.0
+            );
+            Ok(screen)
+        });
+        let screen = screen.await?;
+        eprintln!("{}", screen.0);
+        ensure!(!screen.0.contains("druidctl recover"), "a recovery is advised");
+        Ok(screen)
+    }
+
+    fn first_problem(&self) -> &str {
+        let problem = self.0.split("\n✗ ").nth(1).unwrap_or_default();
+        problem.split("\n\n").next().unwrap_or_default()
+    }
+
+    /// Runs the first command of the first problem's step in a shell, and returns its output.
+    async fn paste(&self) -> Result<String> {
+        let (_, step) = self.first_problem().split_once('→').context("a step")?;
+        let mut quoted = step.split('`').skip(1).step_by(2);
+        let command = quoted.find(|text| text.starts_with("kubectl ") || text.starts_with("druidctl "));
+        let script = format!(
+            r#"druidctl() {{ "$0" "$@"; }}; {}"#,
+            command.context("a command")?
+        );
+        execute(
+            "bash",
+            &["-c", &script, &built_binary("druidctl")?.display().to_string()],
+        )
+        .await
+    }
+}
+
+async fn become_healthy(ns: &TestNamespace) -> Result<()> {
+    let status = ["-n", &ns.name, "status", "t1"];
+    let is_healthy = async || {
+        let screen = execute(built_binary("druidctl")?, &status).await?;
+        ensure!(
+            screen.contains("Healthy") && screen.contains("clients can read and write"),
+            "{screen}"
+        );
+        Ok(())
+    };
+    eventually_within(PATIENCE, is_healthy).await
+}
+
+async fn edit_secret(ns: &TestNamespace, name: &str, patch: &Value) -> Result<()> {
+    ns.api::<Secret>()
+        .patch(name, &PatchParams::default(), &Patch::Merge(patch))
+        .await?;
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn a_rollback_does_not_hide_that_etcd_ran_out_of_memory() -> Result<()> {
+    run("out-of-memory", |ns| async move {
+        let mut manifest = etcd("t1", 3, &json!({}));
+        ns.start_etcd(&manifest).await?;
+        for value in 0..30 {
+            ns.fill(&format!("/{value}/"), 1, 1_000_000).await?;
+        }
+        manifest["spec"]["etcd"]["resources"] = json!({"limits": {"memory": "24Mi"}});
+        ns.apply::<Etcd>(&manifest).await?;
+        ns.wait_for_error("t1", "is rolled back").await?;
+        ns.wait_until("t1", "serve again", |etcd: &Etcd| has(etcd, "AllMembersReady"))
+            .await?;
+        let screen = Screen::with(
+            &ns,
+            "clients can read and write",
+            "runs out of memory",
+            "more memory",
+        )
+        .await?;
+        ensure!(screen.0.contains(&format!("`druidctl restart {}/t1`", ns.name)));
+        screen.paste().await?;
+        become_healthy(&ns).await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn data_that_is_too_large_is_not_waited_for() -> Result<()> {
+    run("too-large", |ns| async move {
+        let mut manifest = etcd("t1", 1, &json!({}));
+        manifest["spec"]["etcd"]["quota"] = json!("16Mi");
+        ns.start_etcd(&manifest).await?;
+        let mut client = ns.etcd_client().await?;
+        let mut key = 0;
+        while client
+            .put(format!("/{key}"), vec![7; 400_000], None)
+            .await
+            .is_ok()
+        {
+            key += 1;
+        }
+        let screen = Screen::with(
+            &ns,
+            "clients can only read and delete",
+            "etcd still refuses writes",
+            "Raise the quota",
+        );
+        screen.await?.paste().await?;
+        become_healthy(&ns).await?;
+        ns.fill("/more/", 1, 400_000).await.map(drop)
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn a_closed_port_between_the_members_is_no_reason_for_a_recovery() -> Result<()> {
+    run("closed-port", |ns| async move {
+        ns.start_etcd(&etcd("t1", 3, &json!({}))).await?;
+        let mut firewalls = Vec::new();
+        for pod in ["t1-0", "t1-1", "t1-2"] {
+            firewalls.push(ns.main_process(pod, "etcd").await?.to_string());
+        }
+        let change = async |verb: &str| {
+            for pid in &firewalls {
+                let rule = [
+                    "--net", "--target", pid, "iptables", verb, "INPUT", "-p", "tcp", "--dport", "2380",
+                    "-j", "DROP",
+                ];
+                execute("nsenter", &rule).await?;
+            }
+            anyhow::Ok(())
+        };
+        // The step's command has something to show.
+        let policy = json!({
+            "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "suspect"},
+            "spec": {"podSelector": {"matchLabels": {"no": "pod"}}},
+        });
+        ns.apply::<NetworkPolicy>(&policy).await?;
+        change("--insert").await?;
+        let screen = Screen::with(
+            &ns,
+            "clients aren't served",
+            "can't connect to the peer port",
+            "Open port 2380",
+        )
+        .await?;
+        ensure!(screen.paste().await?.contains("suspect"));
+        change("--delete").await?;
+        become_healthy(&ns).await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn a_revoked_key_is_no_deleted_object() -> Result<()> {
+    run("revoked-key", |ns| async move {
+        ns.start_etcd(&etcd("t1", 1, &ns.backup(Store::S3).await?))
+            .await?;
+        become_healthy(&ns).await?;
+        let right = json!({"data": ns.api::<Secret>().get("backup").await?.data});
+        edit_secret(&ns, "backup", &json!({"stringData": {"accessKeyID": "REVOKED"}})).await?;
+        ns.request_operation("t1", "reconcile").await?;
+        eventually(async || {
+            ns.fill("/", 1, 1).await?;
+            let etcd: Etcd = ns.api().get("t1").await?;
+            ensure!(
+                etcd.condition("BackupReady")
+                    .is_some_and(|ready| ready.is_false())
+            );
+            Ok(())
+        })
+        .await?;
+        let screen = Screen::with(
+            &ns,
+            "clients can read and write",
+            "doesn't accept the key",
+            "Secret backup",
+        )
+        .await?;
+        edit_secret(&ns, "backup", &right).await?;
+        screen.paste().await?;
+        become_healthy(&ns).await
+    })
+    .await
+}
+
+/// A new cluster of three can't start, because its store's Secret has this `mistake`.
+async fn start_with_a_wrong_secret(
+    name: &str,
+    mistake: Value,
+    cause: &'static str,
+    step: &'static str,
+) -> Result<()> {
+    run(name, |ns| async move {
+        let manifest = etcd("t1", 3, &ns.backup(Store::S3).await?);
+        let right = json!({"data": ns.api::<Secret>().get("backup").await?.data});
+        edit_secret(&ns, "backup", &mistake).await?;
+        ns.apply::<Etcd>(&manifest).await?;
+        let screen = Screen::with(&ns, "clients aren't served", cause, step).await?;
+        ensure!(screen.0.matches(cause).count() == 1, "the cause is repeated");
+        edit_secret(&ns, "backup", &right).await?;
+        screen.paste().await?;
+        become_healthy(&ns).await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn a_wrong_region_is_named() -> Result<()> {
+    let mistake = json!({"stringData": {"region": "eu-west-1"}});
+    start_with_a_wrong_secret(
+        "wrong-region",
+        mistake,
+        "eu-west-1 is configured",
+        "Set the region",
+    )
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn a_misnamed_key_is_shown_beside_the_missing_one() -> Result<()> {
+    let mistake = json!({"data": {"accessKeyID": null}, "stringData": {"AWS_ACCESS_KEY_ID": "key"}});
+    start_with_a_wrong_secret(
+        "misnamed-key",
+        mistake,
+        "AWS_ACCESS_KEY_ID",
+        "Give the Secret the key",
+    )
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn a_missing_bucket_is_named() -> Result<()> {
+    run("wrong-bucket", |ns| async move {
+        let right = etcd("t1", 1, &ns.backup(Store::S3).await?);
+        let mut wrong = right.clone();
+        wrong["spec"]["backup"]["store"]["container"] = json!("misspelled");
+        ns.apply::<Etcd>(&wrong).await?;
+        Screen::with(
+            &ns,
+            "clients aren't served",
+            "bucket or container not found",
+            "correct `container`",
+        )
+        .await?;
+        ns.apply::<Etcd>(&right).await?;
+        become_healthy(&ns).await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn an_expired_certificate_is_an_outage_and_a_wrong_replacement_no_success() -> Result<()> {
+    run("expired", |ns| async move {
+        ns.certificates_for("own", "t1", &[], Some(Duration::from_secs(90)))
+            .await?;
+        let mut manifest = etcd("t1", 1, &json!({}));
+        manifest["spec"]["etcd"]["clientUrlTls"] = tls("own");
+        ns.start_etcd(&manifest).await?;
+        let screen = Screen::with(&ns, "clients can't connect", "expired at", "new certificate").await?;
+        ns.certificates("own", "another").await?;
+        Druidctl(&ns)
+            .converse("reconcile t1 --wait", "", 1, "t1-local")
+            .await?;
+        ns.certificates("own", "t1").await?;
+        screen.paste().await?;
+        become_healthy(&ns).await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs Druid in the dev cluster"]
+async fn each_task_has_its_own_event_on_the_etcd() -> Result<()> {
+    run("events", |ns| async move {
+        ns.start_with_store(1, &ns.store(Store::S3, "backup").await?)
+            .await?;
+        for (count, task) in [(1, "first"), (2, "second")] {
+            ns.run_task(task, &snapshot("full")).await?;
+            ns.wait_for_events("TaskSucceeded", "t1", count).await?;
+        }
+        Ok(())
+    })
+    .await
+}
