@@ -35,6 +35,7 @@ use crate::{
     },
     labels::annotation,
     names,
+    quorum::majority,
     takeover::taken_over,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberSummary, EtcdOpsTask, LastError, LastOperationState,
@@ -185,7 +186,7 @@ impl Situation<'_> {
                 .or_else(longest)
                 .or_else(|| Some(self.change()?.within(RESTART_TIMEOUT)))
                 .or_else(|| self.was_updating().then_some(update)),
-            Passing::Outage => restore.or_else(|| self.of_all_that_are_down().and_then(|_| longest())),
+            Passing::Outage => restore.or_else(|| longest().filter(|_| self.is_outage_planned())),
             Passing::Restore => restore,
             Passing::NewStore => (self.etcd.spec.replicas > 0).then_some(update),
             Passing::NewVolume => self.has_only_planned_claim_deletions().then_some(update),
@@ -261,6 +262,13 @@ impl Situation<'_> {
                 _ => None,
             }
         })
+    }
+
+    /// Whether planned stops account for the loss of the quorum. One of two voters has none alone.
+    fn is_outage_planned(self) -> bool {
+        let members = self.members().count();
+        self.of_all_that_are_down()
+            .is_some_and(|down| members <= 2 || members - down.len() < majority(members))
     }
 
     /// `None` if one member is down for no planned cause.

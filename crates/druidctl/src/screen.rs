@@ -1,6 +1,7 @@
 //! The screens of `status`: one Etcd in detail, and a fleet with a line for each. Pure.
 
 mod questions;
+mod said;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 pub(crate) use self::questions::SortBy;
+use self::said::Said;
 use crate::{
     output::{
         age, or_dash,
@@ -367,23 +369,6 @@ fn add_activity(page: &mut Page, report: &Report) {
     }
 }
 
-/// The texts that a screen has already. A cause is passed on from a member to an error, and from there to a condition, each
-/// time with other words before it.
-#[derive(Default)]
-struct Said(Vec<String>);
-
-impl Said {
-    /// Returns whether the text says something new, and remembers it.
-    fn add(&mut self, text: &str) -> bool {
-        /// A text that ends with so many of the same bytes as an earlier one has the same cause.
-        const SAME_END: usize = 100;
-        let end = &text[text.floor_char_boundary(text.len().saturating_sub(SAME_END))..];
-        let is_new = self.0.iter().all(|earlier| !earlier.contains(end));
-        self.0.push(text.to_owned());
-        is_new
-    }
-}
-
 fn add_problem(page: &mut Page, said: &mut Said, report: &Report, problem: &Problem, max_lines: usize) {
     let (mark, tone) = if problem.certain {
         ('✗', Tone::Bad)
@@ -402,12 +387,12 @@ fn add_problem(page: &mut Page, said: &mut Said, report: &Report, problem: &Prob
         } else {
             one.message.clone()
         };
-        if said.add(&message) {
+        if said.add_message(&message) {
             page.excerpt(&[Tone::Plain.of("  ")], &Tone::Plain.of(message), max_lines);
         }
     }
     for next in instances.iter().filter_map(|one| one.next_step.as_ref()) {
-        if said.add(next) {
+        if said.add_step(next) {
             page.paragraph(&[Tone::Advice.of("  → ")], &Tone::Advice.of(next));
         }
     }

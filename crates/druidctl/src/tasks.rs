@@ -217,12 +217,15 @@ fn show_end(target: &Target, task: &EtcdOpsTask, shown: &str) {
         .filter(|_| outcome == Outcome::Success);
     let undo_rewind = rewind.and_then(|rewind| {
         let snapshot = shlex::try_quote(rewind.undo_snapshot.as_ref()?).ok()?;
-        Some(format!("rewind {} --snapshot {snapshot}", target.path()))
+        Some(format!(
+            "`druidctl rewind {} --snapshot {snapshot}`",
+            target.path()
+        ))
     });
     let undo = undo_rewind.or_else(|| restore_keys::undo(task, &target.path()));
     for advice in remedy
         .into_iter()
-        .chain(undo.map(|undo| format!("To undo it, run `druidctl {undo}`")))
+        .chain(undo.map(|undo| format!("To undo it, run {undo}")))
     {
         Page::for_stderr()
             .line(&[Tone::Advice.of(format!("→ {}", target.scope.invocation.qualify(&advice)))])

@@ -8,12 +8,15 @@ mod login;
 mod tls;
 
 use std::{
+    error::Error,
+    iter,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use etcd_client::{Channel, Client, ConnectOptions};
 use tokio::time::timeout;
+use tonic::Status;
 use user_input::saved_text;
 
 pub use self::{
@@ -37,21 +40,47 @@ pub enum EtcdError {
     /// A certificate or the password can't be read.
     #[error("read {path}")]
     Credentials { path: PathBuf, source: std::io::Error },
-    #[error("{call}{}: {source}", if self.is_login_refused() { LOGIN_HINT } else { "" })]
+    /// `error` isn't the source, because its own text has the debug form of its causes.
+    #[error("{call}{}: {}", if self.is_login_refused() { LOGIN_HINT } else { "" }, in_words(.error))]
     Call {
         call: &'static str,
-        #[source]
-        source: Box<etcd_client::Error>,
+        error: Box<etcd_client::Error>,
     },
     #[error("{call}: no answer within {after:?}")]
     Timeout { call: &'static str, after: Duration },
 }
 
+/// etcd's own message, or why the connection has failed.
+fn in_words(error: &etcd_client::Error) -> String {
+    let etcd_client::Error::GRpcStatus(status) = error else {
+        return error.to_string();
+    };
+    let message = match status.message() {
+        "" => status.code().description(),
+        message => message,
+    };
+    match root_cause(status).map(ToString::to_string) {
+        Some(cause) if !message.contains(&cause) => format!("{message}: {cause}"),
+        _ => message.to_owned(),
+    }
+}
+
+/// The innermost cause of a call that etcd hasn't answered.
+pub fn root_cause(status: &Status) -> Option<&(dyn Error + 'static)> {
+    iter::successors(status.source(), |&cause| cause.source()).last()
+}
+
 impl EtcdError {
+    /// The error of the call named `call`.
+    pub fn of_call(call: &'static str, error: etcd_client::Error) -> Self {
+        let error = Box::new(error);
+        Self::Call { call, error }
+    }
+
     /// The gRPC message, by which etcd's errors of one code differ. Empty if etcd didn't answer.
     pub fn message(&self) -> &str {
         match self {
-            Self::Call { source, .. } => match source.as_ref() {
+            Self::Call { error, .. } => match error.as_ref() {
                 etcd_client::Error::GRpcStatus(status) => status.message(),
                 _ => "",
             },
@@ -178,10 +207,7 @@ pub async fn call<T>(
     future: impl Future<Output = Result<T, etcd_client::Error>>,
 ) -> Result<T, EtcdError> {
     match timeout(deadline, future).await {
-        Ok(result) => result.map_err(|source| EtcdError::Call {
-            call: name,
-            source: Box::new(source),
-        }),
+        Ok(result) => result.map_err(|error| EtcdError::of_call(name, error)),
         Err(_) => Err(EtcdError::Timeout {
             call: name,
             after: deadline,

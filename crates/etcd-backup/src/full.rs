@@ -77,10 +77,10 @@ pub async fn fetch(
     let send = |chunks: mpsc::Sender<Vec<u8>>| async move {
         let mut stream = call("start a snapshot", CALL_TIMEOUT, client.snapshot()).await?;
         loop {
-            let message = stream.message().await.map_err(|source| EtcdError::Call {
-                call: "read the snapshot",
-                source: Box::new(source),
-            })?;
+            let message = stream
+                .message()
+                .await
+                .map_err(|error| EtcdError::of_call("read the snapshot", error))?;
             match message {
                 // The receiver closes early only after an error, which `spool` returns.
                 Some(message) if chunks.send(message.blob().to_vec()).await.is_err() => return Ok(()),

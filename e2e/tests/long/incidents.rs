@@ -128,21 +128,27 @@ async fn data_that_is_too_large_is_not_waited_for() -> Result<()> {
         manifest["spec"]["etcd"]["quota"] = json!("16Mi");
         ns.start_etcd(&manifest).await?;
         let mut client = ns.etcd_client().await?;
-        let mut key = 0;
-        while client
-            .put(format!("/{key}"), vec![7; 400_000], None)
-            .await
-            .is_ok()
-        {
-            key += 1;
-        }
+        // Like any application, this one goes on trying.
+        let application = tokio::spawn(async move {
+            for key in 0_u32.. {
+                if client
+                    .put(format!("/{key}"), vec![7; 400_000], None)
+                    .await
+                    .is_err()
+                {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            }
+        });
         let screen = Screen::with(
             &ns,
             "clients can only read and delete",
             "etcd still refuses writes",
             "Raise the quota",
         );
-        screen.await?.paste().await?;
+        let screen = screen.await;
+        application.abort();
+        screen?.paste().await?;
         become_healthy(&ns).await?;
         ns.fill("/more/", 1, 400_000).await.map(drop)
     })

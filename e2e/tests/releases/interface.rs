@@ -170,7 +170,9 @@ impl Interface {
         );
 
         let commands = lines().skip_while(|line| *line != "Commands:").skip(1);
-        for command in commands.map_while(|line| line.split_whitespace().next()) {
+        // The titles of groups are indented less.
+        let commands = commands.take_while(|line| line.is_empty() || line.starts_with(' '));
+        for command in commands.filter_map(|line| line.strip_prefix("  ")?.split_whitespace().next()) {
             if command != "help" {
                 self.add_command(programs, &[words, &[command]].concat())?;
             }

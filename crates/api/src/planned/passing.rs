@@ -17,7 +17,7 @@ pub enum Passing {
     Never,
     /// Whenever pods stop, start or join.
     Always,
-    /// If each member that is down is so as planned.
+    /// If planned stops leave too few members.
     Outage,
     /// Until all members have joined a restored cluster. The usual remedy would do harm then.
     Restore,

@@ -77,7 +77,7 @@ fn each_change_excuses_its_own_symptoms_for_a_while() {
             etcd(&[gone], &none),
             restart,
             1,
-            (Some(Updating), [x, o, x, x, o, o]),
+            (Some(Updating), [x, o, x, o, o, o]),
         ),
         (
             "a restart that lasts",
@@ -91,7 +91,7 @@ fn each_change_excuses_its_own_symptoms_for_a_while() {
             etcd(&[(0, "LearnerCatchingUp")], &none),
             join,
             20,
-            (Some(Scaling), [x, o, x, x, o, o]),
+            (Some(Scaling), [x, o, x, o, o, o]),
         ),
         (
             "the leader's restart",

@@ -118,7 +118,7 @@ fn of_objects(facts: &Facts) -> Vec<Obstacle> {
     {
         found.push(Reason::Controlled.because(
             format!("{} {} controls the StatefulSet, and would undo the move", owner.kind, owner.name),
-            "Delete it with --cascade=orphan. For a cluster of etcd-druid, use `druidctl takeover NAME` instead.",
+            "Delete it with --cascade=orphan. For a cluster of etcd-druid, use a takeover instead: see docs/usage/migration.md.",
         ));
     }
     if facts.wishes.pod_names && !facts.objects.may_write_slices {

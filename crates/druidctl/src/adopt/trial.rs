@@ -224,7 +224,7 @@ async fn await_state(
     match scope.get(name).await?.filter(|etcd| is_of_this_run(etcd, uid)) {
         Some(etcd) => Ok(Box::new(etcd)),
         None => refuse(format!(
-            "Etcd {name} was deleted during its trial: does another `druidctl adopt` run?"
+            "Etcd {name} was deleted during its trial: does another adoption run?"
         )),
     }
 }

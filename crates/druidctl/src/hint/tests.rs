@@ -50,28 +50,6 @@ fn each_command_of_the_catalog_can_be_pasted() {
     assert!(hints.map(|hint| assert_can_be_pasted(&hint)).sum::<usize>() > 30);
 }
 
-/// Reads the format strings in the sources, with a name in place of each argument.
-#[test]
-fn each_command_in_a_message_can_be_pasted() {
-    let mut count = 0;
-    for folder in ["src", "src/report", "src/tasks"] {
-        let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap();
-        for file in files.map(|file| file.unwrap().path()) {
-            // The help is about no particular Etcd.
-            if file.is_dir() || file.ends_with("cli.rs") || file.ends_with("tests.rs") {
-                continue;
-            }
-            let source = fs::read_to_string(file).unwrap();
-            let code = source.lines().take_while(|line| *line != "mod tests {");
-            for line in code.filter(|line| line.contains('`') && !line.trim_start().starts_with("//")) {
-                let literals: Vec<_> = line.split(['{', '}']).step_by(2).collect();
-                count += assert_can_be_pasted(&literals.join("shop/main").replace("NAME", "shop/main"));
-            }
-        }
-    }
-    assert!(count > 15, "{count}");
-}
-
 fn sources(folder: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let paths = paths.filter(|path| !path.ends_with("tests") && !path.ends_with("tests.rs"));
@@ -82,26 +60,28 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// `kubectl describe` shows these messages as they are, so their commands need the namespace and the name.
+/// Reads the format strings in the sources of all programs, with a name or a number in place of each argument.
 #[test]
-fn each_command_in_a_message_of_another_program_can_be_pasted() {
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let mut count = 0;
-    for file in sources(crates).iter().filter(|file| {
-        !file.starts_with(crates.join("druidctl")) && !file.starts_with(crates.join("api/src/bin"))
-    }) {
+fn each_command_in_a_message_can_be_pasted() {
+    let (mut count, crates) = (0, Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap());
+    // The help and the reference are about no particular Etcd.
+    let is_general = |file: &PathBuf| {
+        file.ends_with("druidctl/src/cli.rs") || file.starts_with(crates.join("api/src/bin"))
+    };
+    for file in sources(crates).iter().filter(|file| !is_general(file)) {
         let source = fs::read_to_string(file).unwrap();
         let code = source.lines().take_while(|line| *line != "mod tests {");
         for line in code.filter(|line| line.contains('`') && !line.trim_start().starts_with("//")) {
             let literals: Vec<_> = line.split(['{', '}']).step_by(2).collect();
+            let line = literals.join("shop/main").replace("NAME", "shop/main");
             count += assert_can_be_pasted(
-                &literals
-                    .join("shop/main")
-                    .replace("shop/main/shop/main", "shop/main"),
+                &line
+                    .replace("shop/main/shop/main", "shop/main")
+                    .replace("rev:shop/main", "rev:1"),
             );
         }
     }
-    assert!(count > 5, "{count}");
+    assert!(count > 25, "{count}");
 }
 
 #[test]

@@ -227,7 +227,7 @@ fn the_json_output_keeps_its_fields() {
             "quotaBytes": 8_u64 << 30, "quotaExpectedTime": null,
             "hasStore": false, "oldestBackupTime": null, "backupProof": null, "tls": null,
             "certificateExpiryTime": null, "operation": null, "tasks": null,
-            "backupsCurrent": false, "plannedChange": null, "backupState": "NoStore", "updateState": "Unknown",
+            "clients": "ReadAndWrite", "backupsCurrent": false, "plannedChange": null, "backupState": "NoStore", "updateState": "Unknown",
             "members": [{
                 "name": "main-0", "role": "Follower", "state": "Started", "version": null, "dbSize": "20Mi",
                 "dbSizeInUse": "1Mi", "behind": null, "alarms": [], "serves": null, "reason": null,

@@ -135,7 +135,7 @@ fn says_when_the_first_member_that_serves_reaches_the_quota() {
 
 #[test]
 fn many_long_problems_fit_on_the_screen_and_cant_control_it() {
-    let (mut cluster, message) = (quorum_lost(), "\u{1b}[2J many\nwords ".repeat(100) + "end.");
+    let mut cluster = quorum_lost();
     for type_ in [
         "Ready",
         "BackupReady",
@@ -143,6 +143,7 @@ fn many_long_problems_fit_on_the_screen_and_cant_control_it() {
         "DataVolumesReady",
         "DataConsistent",
     ] {
+        let message = format!("\u{1b}[2J {type_}\nwords ").repeat(100) + "end.";
         set_false(&mut cluster, type_, &format!("Not{type_}"), &message);
     }
     let screen = screen_of(&cluster);

@@ -131,7 +131,7 @@ fn add_preview(page: &mut Page, result: &RestoreKeysResult) {
     }
 }
 
-/// The arguments of druidctl that undo an exact restore of the Etcd at `path`, also one that has failed halfway.
+/// The command that undoes an exact restore of the Etcd at `path`, also one that has failed halfway.
 pub(super) fn undo(task: &EtcdOpsTask, path: &str) -> Option<String> {
     let config = task
         .spec
@@ -148,7 +148,7 @@ pub(super) fn undo(task: &EtcdOpsTask, path: &str) -> Option<String> {
         .undo_revision?;
     let prefix = shlex::try_quote(&config.prefix).ok()?;
     Some(format!(
-        "keys restore {path} {prefix} --exact --at rev:{revision}"
+        "`druidctl keys restore {path} {prefix} --exact --at rev:{revision}`"
     ))
 }
 

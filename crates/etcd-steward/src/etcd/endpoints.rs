@@ -5,11 +5,10 @@
 
 use std::{
     error::Error,
-    iter,
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-use etcd_backup::etcd::Endpoint;
+use etcd_backup::etcd::{Endpoint, root_cause};
 use futures::future::join_all;
 use service::error_chain;
 use tonic::{Code, Status};
@@ -63,16 +62,13 @@ fn describe((url, error): &(String, EtcdError)) -> String {
 
 /// The status of a call that etcd hasn't answered, and its innermost cause.
 fn connection_failure(error: &EtcdError) -> Option<(&Status, &dyn Error)> {
-    let EtcdError::Call { source, .. } = error else {
+    let EtcdError::Call { error, .. } = error else {
         return None;
     };
-    let etcd_client::Error::GRpcStatus(status) = source.as_ref() else {
+    let etcd_client::Error::GRpcStatus(status) = error.as_ref() else {
         return None;
     };
-    Some((
-        status,
-        iter::successors(status.source(), |&cause| cause.source()).last()?,
-    ))
+    Some((status, root_cause(status)?))
 }
 
 impl Endpoints {

@@ -225,10 +225,7 @@ impl Watch {
         match self.request.mode {
             Mode::Whole if is_too_large(&error) => self.switch_to(Mode::MassDeletion),
             Mode::MassDeletion if is_too_large(&error) => self.switch_to(Mode::Fragments),
-            _ => {
-                let source = Box::new(error);
-                return Err(EtcdError::Call { call: CALL, source });
-            }
+            _ => return Err(EtcdError::of_call(CALL, error)),
         }
         Ok(())
     }

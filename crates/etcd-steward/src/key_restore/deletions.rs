@@ -95,10 +95,7 @@ impl<'a> Deletions<'a> {
                 && let Ok(response) = timeout_at(due, watch.message()).await
             {
                 let response = response
-                    .map_err(|source| EtcdError::Call {
-                        call: CALL,
-                        source: Box::new(source),
-                    })?
+                    .map_err(|error| EtcdError::of_call(CALL, error))?
                     .ok_or(KeyRestoreError::WatchEnded)?;
                 if response.compact_revision() > 0 {
                     return Ok(Watched::Compacted);

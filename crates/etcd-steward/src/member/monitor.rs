@@ -232,9 +232,15 @@ impl Monitor {
         self.unreachable_peers = match self.unreachable_peers.take() {
             _ if has_leader && !*self.quorum_lost.borrow() => None,
             None => Some((Instant::now(), None)),
-            Some((at, _)) if at.elapsed() >= lag::FOLLOWER_INTERVAL => {
-                Some((Instant::now(), describe_unreachable_peers(&self.context).await))
-            }
+            Some((at, _)) if at.elapsed() >= lag::FOLLOWER_INTERVAL => Some((
+                Instant::now(),
+                describe_unreachable_peers(
+                    &self.context.cluster,
+                    &self.context.member.name,
+                    &self.context.connector,
+                )
+                .await,
+            )),
             recent => recent,
         };
     }

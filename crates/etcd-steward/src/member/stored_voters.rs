@@ -11,7 +11,7 @@ use etcd_storage::{schema::StoredMember, validate::DataDir};
 use futures::future::join_all;
 use tokio::sync::watch;
 
-use super::{context::MemberContext, quorum::Voters};
+use super::quorum::Voters;
 use crate::etcd::{Connector, hex_id};
 
 /// The voters that the member's data listed when etcd was last started. Clones share them.
@@ -93,15 +93,15 @@ impl StoredVoters {
     }
 }
 
-/// Describes the wanted members, other than this one, whose peer ports take no connection. `None` if all do.
-pub(super) async fn describe_unreachable_peers(context: &MemberContext) -> Option<String> {
-    let others = context
-        .cluster
-        .members
-        .iter()
-        .filter(|member| member.name != context.member.name);
+/// Describes the wanted members, other than `own`, whose peer ports take no connection. `None` if all do.
+pub(super) async fn describe_unreachable_peers(
+    wanted: &ClusterConfig,
+    own: &str,
+    connector: &Connector,
+) -> Option<String> {
+    let others = wanted.members.iter().filter(|member| member.name != own);
     let peers = others.map(|member| (member.name.clone(), &member.peer_urls[..]));
-    let silent = unreachable(peers, &context.connector).await;
+    let silent = unreachable(peers, connector).await;
     (!silent.is_empty()).then(|| format!("it {} {}", cause::PEERS_UNREACHABLE, silent.join(", ")))
 }
 

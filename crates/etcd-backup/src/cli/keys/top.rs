@@ -171,10 +171,7 @@ async fn of_etcd(mut client: Client, sample: Duration, query: &Query) -> Result<
     let chain = of_stream(Box::new(SyncIoBridge::new(reader)));
     let (sent, usages) = tokio::join!(send, usages(query, chain, RestoreTarget::Latest, before));
     // If the stream broke off, that explains whatever the check found.
-    sent.map_err(|source| EtcdError::Call {
-        call: "read the snapshot",
-        source: Box::new(source),
-    })?;
+    sent.map_err(|error| EtcdError::of_call("read the snapshot", error))?;
     Ok(Reading {
         usages: usages?,
         window,

@@ -222,7 +222,7 @@ impl PortKeys {
         updated: MembersUpdated,
         now: i64,
     ) -> Option<RotationStep> {
-        let (old, mut new) = (
+        let (mut old, mut new) = (
             PortCertificates::read(self, applied)?,
             PortCertificates::read(self, wanted)?,
         );
@@ -234,6 +234,13 @@ impl PortKeys {
             .cloned()
             .collect();
         new.must_resolve_to_hosts = hosts.len() > 1 && old.resolve_to(hosts);
+        // No member serves without the first host, so none would ever report that it has loaded the new CAs.
+        if let Some(host) = hosts.first()
+            && new.are_valid_for(host)
+            && new.fit(&new.cas, now)
+        {
+            old.hosts = vec![host.clone()];
+        }
         let next = next(&old, &new, updated, now);
         let cas = new.cas.and(&next.old_cas);
         let step = if next.replaces && next.old_cas.is_empty() {

@@ -157,6 +157,8 @@ fn a_certificate_that_lacks_a_host_of_the_old_one_waits_until_that_expires() {
         ("A h", "A a", 365 * DAY - 600, "A h Refused"),
         ("A h", "A a", 366 * DAY, "A a"),
         ("A a", "A h", 0, "A h"),
+        // With the old one, no member serves that could report the new CA.
+        ("B b", "A h", 0, "AB h Replace"),
         // The old one lacks it too.
         ("A a", "A z", 0, "A z"),
     ] {
