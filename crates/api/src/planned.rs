@@ -177,7 +177,7 @@ impl Situation<'_> {
         let of_members = || {
             self.down()
                 .filter_map(|member| self.of_member(member))
-                .chain(self.any_stop(self.now))
+                .chain(self.longest_stop(self.members(), self.now))
         };
         let longest = || of_members().max_by_key(|excuse| excuse.timeout);
         match Passing::of(reason) {
@@ -266,9 +266,9 @@ impl Situation<'_> {
 
     /// Whether planned stops account for the loss of the quorum. One of two voters has none alone.
     fn is_outage_planned(self) -> bool {
-        let members = self.members().count();
-        self.of_all_that_are_down()
-            .is_some_and(|down| members <= 2 || members - down.len() < majority(members))
+        let voters = self.voters().count();
+        let serving = self.voters().filter(|voter| voter.status == MemberStatus::Ready);
+        self.of_all_that_are_down().is_some() && (voters <= 2 || serving.count() < majority(voters))
     }
 
     /// `None` if one member is down for no planned cause.
@@ -288,7 +288,7 @@ impl Situation<'_> {
         let excuse = match down.reason.as_str() {
             // The stop of the leader, or of one of two voters, leaves the others without a leader.
             member::NO_LEADER | member::NO_QUORUM => {
-                own().or_else(|| self.any_stop(since.map_or(self.now, |since| since.0)))
+                own().or_else(|| self.longest_stop(self.voters(), since.map_or(self.now, |since| since.0)))
             }
             // The order to leave is gone if scaling in was taken back.
             member::SCALED_IN => Some(PlannedChange::Scaling.within(TRANSFER_TIMEOUT)),
@@ -324,10 +324,12 @@ impl Situation<'_> {
         })
     }
 
-    fn any_stop(self, at: Timestamp) -> Option<Excuse> {
-        let stops = self
-            .members()
-            .filter_map(|member| self.own_stop(member, Some(at)));
+    fn longest_stop<'m>(
+        self,
+        members: impl Iterator<Item = &'m EtcdMemberSummary>,
+        at: Timestamp,
+    ) -> Option<Excuse> {
+        let stops = members.filter_map(|member| self.own_stop(member, Some(at)));
         stops.max_by_key(|excuse| excuse.timeout)
     }
 
@@ -401,6 +403,14 @@ impl Situation<'_> {
 impl<'a> Situation<'a> {
     fn members(self) -> impl Iterator<Item = &'a EtcdMemberSummary> {
         self.etcd.status.iter().flat_map(|status| &status.members)
+    }
+
+    /// A member that joins has no vote yet, so it can't cost the others their leader.
+    fn voters(self) -> impl Iterator<Item = &'a EtcdMemberSummary> {
+        self.members().filter(move |member| {
+            self.record(member)
+                .is_none_or(|record| !record.orders().joins_as_learner)
+        })
     }
 
     fn down(self) -> impl Iterator<Item = &'a EtcdMemberSummary> {

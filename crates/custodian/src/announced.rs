@@ -132,7 +132,7 @@ impl Change<'_> {
             && down.all(|member| {
                 is_deferred(&member.name) || timeout(Symptom::MemberDown(&member.name)).is_some()
             });
-        timeout(Symptom::Reason(reason)).or(follows_deferred.then_some(RESTART_TIMEOUT))
+        timeout(Symptom::Reason(reason)).or_else(|| follows_deferred.then_some(RESTART_TIMEOUT))
     }
 
     /// The Etcd as it is once the new status is written.

@@ -77,7 +77,7 @@ pub(crate) fn assess(
     };
     let quorum = majority(voters);
     let message = format!(
-        "{serving} of {voters} members serve, {quorum} are needed{}",
+        "{serving} of {voters} members serve, the quorum is {quorum}{}",
         not_serving(cluster, members)
     );
     if members.iter().filter(|member| may_serve(member)).count() < quorum {

@@ -51,13 +51,13 @@ fn obstacle<'a>(
     let of_error = errors
         .first()
         .map(|error| (error.code.as_str(), "see status.lastErrors"));
-    let of_condition = split_brain.or(alarm).or(awaited);
-    of_error
-        .or(of_condition.map(|found| (found.reason.as_str(), found.message.as_str())))
-        .or((!is_spec_reconciled).then_some((
-            all_members_updated::NOT_ALL_UPDATED,
-            "the newest spec isn't carried out yet",
-        )))
+    let condition = split_brain.or(alarm).or(awaited);
+    let of_condition = condition.map(|found| (found.reason.as_str(), found.message.as_str()));
+    let of_spec = (!is_spec_reconciled).then_some((
+        all_members_updated::NOT_ALL_UPDATED,
+        "the newest spec isn't carried out yet",
+    ));
+    of_error.or(of_condition).or(of_spec)
 }
 
 #[cfg(test)]

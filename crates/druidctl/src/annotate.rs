@@ -7,7 +7,7 @@ use serde_json::json;
 use user_input::time_flags;
 
 use crate::{
-    change::{settle, within},
+    change::{settle_with_certificates, within},
     cluster::{Connection, Selection},
     error::{Outcome, Result, refuse},
     output::{self, prompt::Consent},
@@ -84,7 +84,7 @@ pub(crate) async fn reconcile(connection: &Connection, args: &ReconcileArgs) -> 
     let all_settled = async {
         let mut are_done = true;
         for target in &targets {
-            are_done &= settle(target).await? == Outcome::Success;
+            are_done &= settle_with_certificates(target).await? == Outcome::Success;
         }
         Ok(Outcome::success_if(are_done))
     };

@@ -87,22 +87,29 @@ pub(crate) async fn follow(
     Ok(outcome)
 }
 
-/// Waits until the spec is carried out, is rolled back, or names certificates that don't fit.
+/// Waits until the spec is carried out, or is rolled back.
 pub(crate) async fn settle(target: &Target) -> Result<Outcome> {
+    follow(target, |etcd| settled(target, etcd)).await
+}
+
+/// Like [`settle`], but certificates that don't fit are a failure. The members keep their old ones, so all else looks settled.
+pub(crate) async fn settle_with_certificates(target: &Target) -> Result<Outcome> {
     follow(target, |etcd| {
-        // A hibernation needs no change to reach the members.
-        let rollback = etcd.rollback().filter(|_| etcd.spec.replicas > 0);
-        let failure = rollback.map(|rollback| (Outcome::Failure, rollback.message.clone()));
-        // The members keep their certificates if the new ones don't fit, so all else looks settled.
-        let tls = etcd
+        let end = settled(target, etcd)?;
+        let unfit = etcd
             .condition(tls_ready::TYPE)
-            .filter(|tls| tls.is_false() && tls.reason != tls_ready::EXPIRES_SOON);
-        let refused = tls.filter(|_| etcd.spec.replicas > 0 && is_settled(etcd));
-        failure
-            .or_else(|| Some((Outcome::Failure, refused?.message.clone())))
-            .or_else(|| success(target, etcd))
+            .filter(|tls| tls.is_false() && tls.reason != tls_ready::EXPIRES_SOON)
+            .filter(|_| end.0 == Outcome::Success && etcd.spec.replicas > 0);
+        Some(unfit.map_or(end, |tls| (Outcome::Failure, tls.message.clone())))
     })
     .await
+}
+
+fn settled(target: &Target, etcd: &Etcd) -> Option<(Outcome, String)> {
+    // A hibernation needs no change to reach the members.
+    let rollback = etcd.rollback().filter(|_| etcd.spec.replicas > 0);
+    let failure = rollback.map(|rollback| (Outcome::Failure, rollback.message.clone()));
+    failure.or_else(|| success(target, etcd))
 }
 
 /// Waits until all members serve again. A change that they can't be given doesn't fail their wake-up.

@@ -224,12 +224,17 @@ impl Report {
             namespace,
             name,
         };
-        let near_quota = problems::near_quota(etcd, report.quota_percent(), &report.problems);
-        report.warnings.extend(near_quota);
-        remedies::sharpen(&mut report, etcd, &members);
-        report.mark_expected(situation);
-        report.mark_effects(etcd);
+        report.advise(situation);
         report
+    }
+
+    /// Completes the problems with what follows from the whole report.
+    fn advise(&mut self, situation: Situation<'_>) {
+        let near_quota = problems::near_quota(situation.etcd, self.quota_percent(), &self.problems);
+        self.warnings.extend(near_quota);
+        remedies::sharpen(self, situation.etcd, situation.records);
+        self.mark_expected(situation);
+        self.mark_effects(situation.etcd);
     }
 
     fn mark_effects(&mut self, etcd: &Etcd) {

@@ -21,7 +21,10 @@ use api::{
 pub use etcd_backup::etcd::{CALL_TIMEOUT, EtcdError, call, call_on_keys, connect, get, options};
 use etcd_backup::{etcd::Tls, restore::Credentials};
 use etcd_client::{Client, GetOptions, GetResponse, Member, MemberListResponse, StatusResponse};
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{
+    net::{TcpStream, lookup_host},
+    time::timeout,
+};
 
 use self::{logins::Login, user::StewardUser};
 use crate::etcd_config::{running::RunningConfig, with_scheme};
@@ -290,6 +293,14 @@ fn own_client_urls(clients: &[String], peers: &[String]) -> Vec<String> {
 pub fn host_port(url: &str) -> Option<String> {
     let uri: http::Uri = url.parse().ok()?;
     Some(format!("{}:{}", uri.host()?, uri.port_u16()?))
+}
+
+/// Whether the host of a URL resolves in the time that a dial has.
+pub async fn has_address(url: &str) -> bool {
+    let Some(address) = host_port(url) else {
+        return false;
+    };
+    matches!(timeout(DIAL_TIMEOUT, lookup_host(address)).await, Ok(Ok(_)))
 }
 
 /// Whether the member is a learner that has never started. A member publishes its client URLs at its first start.

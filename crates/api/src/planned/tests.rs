@@ -94,6 +94,13 @@ fn each_change_excuses_its_own_symptoms_for_a_while() {
             (Some(Scaling), [x, o, x, o, o, o]),
         ),
         (
+            "the voters lose their leader during a join",
+            etcd(&[(0, "WaitingToJoin"), (1, "NoLeader"), (2, "NoLeader")], &none),
+            join,
+            1,
+            (None, [x, o, x, o, o, o]),
+        ),
+        (
             "the leader's restart",
             etcd(&[gone, (1, "NoLeader")], &none),
             restart,

@@ -583,7 +583,7 @@ sections:
   - reasons: [PeersUnreachable]
     with: "False"
     meaning: The data of this member is missing or damaged, and the other voters have no quorum without it. The message shows how many serve, how many are needed, and what each has reported about its volume.
-    next: Bring enough of the other members back. If they are lost, run `druidctl recover NAME`.
+    next: The data is missing or damaged here. Bring back the volumes of a majority. If they are lost, run `druidctl recover NAME`.
   - reasons: [MembersUnknown]
     with: "False"
     meaning: "No member has recorded a cluster, this one has no data, and not all others have reported that they have none either. The message shows what each has reported."
@@ -772,7 +772,7 @@ sections:
   - reasons: [EncryptionKeyMissing]
     with: Unknown
     meaning: The newest chain needs a key that isn't in the Secret. A full snapshot begins a new chain.
-    next: Put [the key](../usage/encryption.md) back, to keep the earlier backups usable.
+    next: Put [the key](../usage/encryption.md) back into the Secret of `spec.backup.encryption`. Its backups can't be read without it.
   - reasons: [SnapshotTooLarge]
     with: Unknown
     meaning: A snapshot of the newest chain inflates beyond [the limit](../reference/limits.md). A full snapshot begins a new chain.

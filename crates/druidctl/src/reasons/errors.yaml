@@ -364,7 +364,7 @@ sections:
     next: "Check the keys in the store's Secret. If the store accepts them, let them list, read and write under the prefix, also in multipart uploads."
   - reasons: [CredentialsUnavailable]
     meaning: The files of the Secret are missing, incomplete or unreadable, or there is no identity.
-    next: Give the Secret the [key](../reference/stores.md#secrets) that the message names.
+    next: Give the Secret the [key](../reference/stores.md#secrets) that the message names, or create the Secret if it is missing.
   - reasons: [BucketNotFound]
     meaning: The bucket, container or folder doesn't exist.
     next: Create the bucket, or correct `container` in the store.

@@ -47,7 +47,7 @@ const HEALTHY_CONDITIONS: [(&str, ConditionStatus); 16] = [
 const ADVISORY_CONDITIONS: [&str; 3] = [members_spread::TYPE, policy_met::TYPE, taken_over::TYPE];
 
 /// The default threshold of the alert about the quota.
-const NEARLY_FULL_PERCENT: usize = 85;
+pub(super) const NEARLY_FULL_PERCENT: usize = 85;
 
 pub(super) const ALARM: &str = "Alarm";
 pub(super) const ERROR: &str = "Error";

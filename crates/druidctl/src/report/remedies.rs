@@ -9,15 +9,17 @@ use api::{
     Namespaced as _,
     conditions::{cause, data_volumes_ready, member, member_fault, member_summary, no_alarms, ready},
     names::STEWARD_CONTAINER,
+    planned::Passing,
     quantity,
     startup::MemberData,
-    v1alpha1::{Alarm, Etcd, EtcdMember, EtcdSpec, MemberStatus},
+    v1alpha1::{Alarm, Condition, Etcd, EtcdMember, EtcdSpec, MemberStatus},
 };
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::{Problem, Report};
+use super::{Problem, Report, problems::NEARLY_FULL_PERCENT};
 use crate::{
+    change::spec_patch,
     hint::next_step,
     reasons::{self, Subject},
     target::{path_of, summaries},
@@ -33,6 +35,8 @@ pub(super) fn sharpen(report: &mut Report, etcd: &Etcd, members: &[&EtcdMember])
         .iter()
         .find_map(|member| member.status.as_ref()?.still_full.as_ref());
     let database = report.db_size_bytes.unwrap_or(0);
+    // The members report a full database until they have restarted with a quota that was raised.
+    let still_full = still_full.filter(|_| report.quota_percent() >= Some(NEARLY_FULL_PERCENT));
     for problem in report.problems.iter_mut().chain(&mut report.warnings) {
         let is_full = [Alarm::NoSpace.as_str(), no_alarms::NO_SPACE].contains(&problem.reason.as_str());
         if let Some(why) = still_full.filter(|_| is_full) {
@@ -42,12 +46,14 @@ pub(super) fn sharpen(report: &mut Report, etcd: &Etcd, members: &[&EtcdMember])
             problem.next_step = Some(more_memory(etcd, &problem.message, database));
         } else if problem.message.contains(cause::PEERS_UNREACHABLE) && do_all_members_run(etcd) {
             problem.next_step = Some(open_port(etcd));
-        } else if problem.reason == ready::QUORUM_LOST && !is_any_member_gone(etcd) {
-            problem.next_step = Some(
-                "The members have their volumes, so nothing is lost. Remove the cause below.".to_owned(),
-            );
         } else if let Some(step) = of_store(problem, etcd) {
             problem.next_step = Some(step);
+        } else if [ready::QUORUM_LOST, member_fault::ETCD_FAILING].contains(&problem.reason.as_str())
+            && let Some(step) = of_common_fault(etcd)
+        {
+            problem.next_step = Some(step);
+        } else if problem.reason == ready::QUORUM_LOST && !is_any_member_gone(etcd) {
+            problem.next_step = Some("Keep all volumes, and remove the cause below.".to_owned());
         }
     }
 }
@@ -56,7 +62,7 @@ fn patch(etcd: &Etcd, spec: &Value) -> String {
     let (namespace, name) = (etcd.namespace_any(), etcd.name_any());
     format!(
         "`kubectl -n {namespace} patch etcd {name} --type merge -p '{}'`",
-        json!({"spec": spec})
+        spec_patch(etcd, spec)
     )
 }
 
@@ -66,8 +72,9 @@ fn more_quota(etcd: &Etcd, database: u64) -> Option<String> {
         .etcd
         .quota()
         .ok()?
-        .saturating_mul(2)
-        .max(database.next_power_of_two());
+        .max(database)
+        .next_multiple_of(MIB)
+        .saturating_mul(2);
     let mut spec = json!({"etcd": {"quota": quantity::from_bytes(quota)}});
     if etcd.spec.room_for_database().ok()? < quota {
         spec["storageCapacity"] = json!(quantity::from_bytes(EtcdSpec::advised_storage_capacity(quota)));
@@ -90,22 +97,28 @@ fn more_memory(etcd: &Etcd, message: &str, database: u64) -> String {
             database.saturating_mul(2).saturating_add(256 * MIB),
         )
     };
-    let limit = resources
-        .as_ref()
-        .and_then(|resources| quantity::bytes(resources.limits.as_ref()?.get("memory")?).ok());
-    let raised = quantity::from_bytes(
-        limit
-            .unwrap_or(0)
-            .saturating_mul(2)
-            .max(least)
-            .next_multiple_of(128 * MIB),
-    );
+    let mut resources = EtcdSpec::container_resources(resources.as_ref());
+    let has_limit = resources
+        .limits
+        .iter()
+        .any(|limits| limits.contains_key("memory"));
     // Without a limit in the spec, the node has run out of memory, or the platform has set a limit.
-    let kind = if limit.is_some() { "limits" } else { "requests" };
-    format!(
-        "Give it more memory with {}.",
-        patch(etcd, &json!({field: {"resources": {kind: {"memory": raised}}}}))
-    )
+    let (amounts, doubt) = if has_limit {
+        (&mut resources.limits, "")
+    } else {
+        (
+            &mut resources.requests,
+            " If a LimitRange gives it a limit, raise that first.",
+        )
+    };
+    let memory = amounts
+        .get_or_insert_default()
+        .entry("memory".to_owned())
+        .or_default();
+    let raised = quantity::bytes(memory).unwrap_or(0).saturating_mul(2).max(least);
+    *memory = quantity::from_bytes(raised.next_multiple_of(128 * MIB));
+    let command = patch(etcd, &json!({field: {"resources": resources}}));
+    format!("Give it more memory with {command}.{doubt}")
 }
 
 fn open_port(etcd: &Etcd) -> String {
@@ -122,6 +135,14 @@ fn do_all_members_run(etcd: &Etcd) -> bool {
     const WAITS: [&str; 3] = [member::NO_LEADER, member::NO_QUORUM, member::QUORUM_MISSING];
     summaries(etcd)
         .all(|summary| summary.status == MemberStatus::Ready || WAITS.contains(&summary.reason.as_str()))
+}
+
+/// The step for the fault that all members have. No member is left that could be brought back.
+fn of_common_fault(etcd: &Etcd) -> Option<String> {
+    let first = summaries(etcd).next()?;
+    let is_common = summaries(etcd).all(|summary| summary.reason == first.reason);
+    (is_common && Passing::of(&first.reason) == Passing::Never)
+        .then(|| next_step(Subject::Member, None, &first.reason, etcd, &first.name))?
 }
 
 fn is_any_member_gone(etcd: &Etcd) -> bool {
@@ -141,15 +162,16 @@ fn is_any_member_gone(etcd: &Etcd) -> bool {
         || errors.any(|error| is_of_node(&error.code))
         || etcd
             .condition(data_volumes_ready::TYPE)
-            .is_some_and(|volumes| volumes.is_false())
+            .is_some_and(Condition::is_false)
 }
 
 /// The step for what the store has answered. A member that can't start passes the store's reason on in parentheses.
 fn of_store(problem: &Problem, etcd: &Etcd) -> Option<String> {
     let is_of_store =
         |reason: &&str| reasons::all(reason).any(|(section, _)| section.subject == Subject::Store);
-    let passed_on = problem.message.split(['(', ')']).filter(is_of_store).last();
-    let reason = passed_on.or(Some(problem.reason.as_str()).filter(|reason| OF_SECRET.contains(reason)))?;
+    let passed_on = problem.message.split(['(', ')']).rfind(is_of_store);
+    let own = OF_SECRET.into_iter().find(|reason| *reason == problem.reason);
+    let reason = passed_on.or(own)?;
     let step = next_step(Subject::Store, None, reason, etcd, &problem.message)?;
     let store = match problem.about.as_str() {
         member::SECONDARY_BACKUP_READY => etcd.spec.backup.secondary.as_ref().map(|second| &second.store),
@@ -167,4 +189,48 @@ fn of_store(problem: &Problem, etcd: &Etcd) -> Option<String> {
             )
         },
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::from_value;
+
+    use super::*;
+
+    #[test]
+    fn more_memory_is_never_less_and_keeps_the_other_resources() {
+        for (resources, expected) in [
+            (Value::Null, r#"{"requests":{"cpu":"50m","memory":"256Mi"}}"#),
+            (
+                json!({"requests": {"memory": "4Gi"}}),
+                r#"{"requests":{"memory":"8Gi"}}"#,
+            ),
+            (
+                json!({"limits": {"memory": "1Gi"}}),
+                r#"{"limits":{"memory":"2Gi"}}"#,
+            ),
+        ] {
+            let etcd = json!({"metadata": {"name": "main"}, "spec": {"replicas": 1, "etcd": {"resources": resources}}});
+            let step = more_memory(&from_value(etcd).unwrap(), "etcd runs out of memory", 0);
+            assert!(step.contains(expected) && step.contains("reconcile"), "{step}");
+        }
+    }
+
+    #[test]
+    fn an_outage_gets_the_step_of_the_fault_that_all_members_have() {
+        for (reasons, expected) in [
+            (["VolumeUnwritable", "VolumeUnwritable"], "enlarge it"),
+            (["VolumeUnwritable", "NoLeader"], "Keep all volumes"),
+            (["DataLost", "NoLeader"], "druidctl recover"),
+        ] {
+            let members =
+                reasons.map(|reason| json!({"name": "main-0", "status": "NotReady", "reason": reason}));
+            let ready = json!({"type": "Ready", "status": "False", "reason": "QuorumLost"});
+            let status = json!({"members": members, "conditions": [ready]});
+            let etcd = json!({"metadata": {"name": "main"}, "spec": {"replicas": 2}, "status": status});
+            let report = Report::new(&from_value(etcd).unwrap(), &[], &[], None, jiff::Timestamp::now());
+            let step = report.problems[0].next_step.as_deref().unwrap();
+            assert!(step.contains(expected), "{reasons:?}: {step}");
+        }
+    }
 }

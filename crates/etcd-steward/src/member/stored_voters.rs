@@ -12,7 +12,7 @@ use futures::future::join_all;
 use tokio::sync::watch;
 
 use super::quorum::Voters;
-use crate::etcd::{Connector, hex_id};
+use crate::etcd::{Connector, has_address, hex_id};
 
 /// The voters that the member's data listed when etcd was last started. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -100,9 +100,16 @@ pub(super) async fn describe_unreachable_peers(
     connector: &Connector,
 ) -> Option<String> {
     let others = wanted.members.iter().filter(|member| member.name != own);
+    let urls = others.clone().flat_map(|member| &member.peer_urls);
     let peers = others.map(|member| (member.name.clone(), &member.peer_urls[..]));
-    let silent = unreachable(peers, connector).await;
-    (!silent.is_empty()).then(|| format!("it {} {}", cause::PEERS_UNREACHABLE, silent.join(", ")))
+    let lookups = join_all(urls.map(|url| has_address(url)));
+    let (silent, lookups) = tokio::join!(unreachable(peers, connector), lookups);
+    let names = (!silent.is_empty()).then(|| silent.join(", "))?;
+    Some(if lookups.contains(&true) {
+        format!("it {} {names}", cause::PEERS_UNREACHABLE)
+    } else {
+        format!("it can't resolve the names of {names}: their pods are missing, or DNS fails")
+    })
 }
 
 /// The names of the `peers` at none of whose URLs a process accepts a connection.

@@ -40,7 +40,7 @@ const CODES: &[(ErrorKind, &[&str])] = &[
             "KeyDisabled",
             "KeyPendingDeletion",
             "orgPolicyConstraintFailed",
-            // An unknown key, which Versity's gateway and Ceph answer with status 404.
+            // An unknown key, which Versity's gateway answers with status 404.
             "XAdminUserNotFound",
             "NoSuchUser",
         ],

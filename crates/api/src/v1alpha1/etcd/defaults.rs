@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::{api::core::v1::ResourceRequirements, apimachinery::pkg::api::resource::Quantity};
 
 use super::{
     BackupSpec, CompactionMode, CompressionPolicy, Etcd, EtcdConfig, EtcdSpec, FreelistType,
@@ -37,6 +37,15 @@ impl EtcdSpec {
     pub const LOG_SIZE: u64 = 512 * MIB;
     /// What the log of a new data directory takes: its first file, and the next one.
     pub const NEW_LOG_SIZE: u64 = 128 * MIB;
+
+    /// The user's resources of etcd or the steward, or requests that suit a small cluster.
+    pub fn container_resources(wanted: Option<&ResourceRequirements>) -> ResourceRequirements {
+        let request = |name: &str, amount: &str| (name.to_owned(), Quantity(amount.to_owned()));
+        wanted.cloned().unwrap_or_else(|| ResourceRequirements {
+            requests: Some([request("cpu", "50m"), request("memory", "128Mi")].into()),
+            ..ResourceRequirements::default()
+        })
+    }
 
     /// The size of volumes for a quota. Defragmentations and restores write a second copy of the database.
     pub fn advised_storage_capacity(quota: u64) -> u64 {

@@ -166,7 +166,7 @@ fn other_option(account: &mut Account, old: Old<'_>, written: &Value, option: &s
         }
         // The two sections on TLS of a configuration file have fields too, but the user's file has the certificates.
         plain if etcd_options::field_of(plain).is_some() && !plain.ends_with("-transport-security") => {
-            carry(account, option, value)
+            carry(account, option, value);
         }
         _ if OF_BITNAMI.contains(&option) => account.needless(name, "Only Bitnami's scripts read it"),
         _ => account.dropped(name, &effect(option)),

@@ -102,7 +102,7 @@ impl Obstacle {
             }
         };
         let description = format!(
-            "{consequence}, because {cause}. To go on untried, run `kubectl -n {} annotate --overwrite etcd {} {SKIP_PREFLIGHT}={}`",
+            "{consequence}, because {cause}. To go on untried, which may take the member down, run `kubectl -n {} annotate --overwrite etcd {} {SKIP_PREFLIGHT}={}`",
             etcd.namespace_any(),
             etcd.name_any(),
             etcd.metadata.generation.unwrap_or_default()

@@ -6,15 +6,16 @@
 use api::{
     names, port,
     steward::{POD_NAME_ENV, path, tls},
+    v1alpha1::EtcdSpec,
 };
 use k8s_openapi::{
     api::core::v1::{
         ConfigMapProjection, ConfigMapVolumeSource, Container, ContainerPort, DownwardAPIProjection,
         DownwardAPIVolumeFile, EmptyDirVolumeSource, EnvVar, EnvVarSource, HTTPGetAction, HostAlias,
-        KeyToPath, ObjectFieldSelector, PodSpec, Probe, ProjectedVolumeSource, ResourceRequirements,
-        SecretVolumeSource, ServiceAccountTokenProjection, Volume, VolumeMount, VolumeProjection,
+        KeyToPath, ObjectFieldSelector, PodSpec, Probe, ProjectedVolumeSource, SecretVolumeSource,
+        ServiceAccountTokenProjection, Volume, VolumeMount, VolumeProjection,
     },
-    apimachinery::pkg::{api::resource::Quantity, util::intstr::IntOrString},
+    apimachinery::pkg::util::intstr::IntOrString,
 };
 use operator::{
     additions::API_TOKEN,
@@ -42,7 +43,7 @@ pub fn spec(cluster: &ValidatedCluster, layout: &Layout) -> PodSpec {
     let scheduling = cluster.pod.scheduling.clone();
     let mut init = vec![install_launcher(cluster)];
     if !cluster.pod.run_as_root {
-        let resources = resources(cluster.pod.steward_resources.as_ref());
+        let resources = EtcdSpec::container_resources(cluster.pod.steward_resources.as_ref());
         init.extend(cluster.store.change_owner(&cluster.images.steward, resources));
     }
     init.push(steward(cluster));
@@ -82,7 +83,9 @@ fn install_launcher(cluster: &ValidatedCluster) -> Container {
         ]),
         volume_mounts: Some(vec![mount(BIN_VOLUME, path::BIN, false)]),
         // A ResourceQuota requires them of every container. The pod doesn't need more: the steward starts afterwards.
-        resources: Some(resources(cluster.pod.steward_resources.as_ref())),
+        resources: Some(EtcdSpec::container_resources(
+            cluster.pod.steward_resources.as_ref(),
+        )),
         ..container(cluster, names::INSTALL_CONTAINER, &cluster.launcher_image)
     }
 }
@@ -135,7 +138,9 @@ fn steward(cluster: &ValidatedCluster) -> Container {
             container_port("steward-health", port::STEWARD_HEALTH),
         ]),
         liveness_probe: Some(liveness(port::STEWARD_HEALTH)),
-        resources: Some(resources(cluster.pod.steward_resources.as_ref())),
+        resources: Some(EtcdSpec::container_resources(
+            cluster.pod.steward_resources.as_ref(),
+        )),
         volume_mounts: Some(mounts),
         ..container(cluster, names::STEWARD_CONTAINER, &cluster.images.steward)
     }
@@ -200,7 +205,7 @@ fn etcd(cluster: &ValidatedCluster, layout: &Layout) -> Container {
             failure_threshold: Some(3),
             ..probe("/readyz", cluster.ports.launcher)
         }),
-        resources: Some(resources(cluster.pod.etcd_resources.as_ref())),
+        resources: Some(EtcdSpec::container_resources(cluster.pod.etcd_resources.as_ref())),
         volume_mounts: Some(mounts.into_iter().chain(added.mounts).collect()),
         ..container(cluster, names::ETCD_CONTAINER, &layout.etcd_image)
     }
@@ -311,18 +316,6 @@ fn key_to_path(key: &str) -> KeyToPath {
         key: key.to_owned(),
         path: key.to_owned(),
         mode: None,
-    }
-}
-
-/// The user's resources, or requests that suit a small cluster.
-fn resources(wanted: Option<&ResourceRequirements>) -> ResourceRequirements {
-    if let Some(wanted) = wanted {
-        return wanted.clone();
-    }
-    let request = |name: &str, amount: &str| (name.to_owned(), Quantity(amount.to_owned()));
-    ResourceRequirements {
-        requests: Some([request("cpu", "50m"), request("memory", "128Mi")].into()),
-        ..ResourceRequirements::default()
     }
 }
 

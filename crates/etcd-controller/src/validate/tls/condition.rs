@@ -68,10 +68,8 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
     faults.sort();
     let found = if let Some((fault, _)) = faults.first() {
         let mut texts: Vec<_> = faults.iter().map(|(_, text)| text.clone()).collect();
-        let mut served = tls.iter().flat_map(|tls| &tls.validities);
-        if etcd.spec.replicas > 0
-            && served.any(|(port, validity)| *port == "client" && !validity.contains(&now.as_second()))
-        {
+        let served = tls.and_then(super::rotation::server_validity);
+        if etcd.spec.replicas > 0 && served.is_some_and(|validity| !validity.contains(&now.as_second())) {
             texts.insert(0, cause::CLIENTS_REFUSE_CERTIFICATE.to_owned());
         }
         let waiting = rotation.filter(|rotation| rotation.step != RotationStep::Refused);

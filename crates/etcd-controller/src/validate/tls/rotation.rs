@@ -181,6 +181,14 @@ pub(super) fn validities(tls: &Tls) -> Vec<(&'static str, Range<i64>)> {
     each.flatten().collect()
 }
 
+/// When clients accept the certificate that the members present to them.
+pub(super) fn server_validity(tls: &Tls) -> Option<Range<i64>> {
+    let mut port = PortCertificates::read(&CLIENT_PORT, &tls.etcd)?;
+    port.certificates
+        .retain(|(_, _, role)| *role == CertificateRole::Server);
+    port.validity()
+}
+
 /// The hash of the CAs that a member's etcd has loaded; `None` if it has never run.
 fn loaded_cas(status: &EtcdMemberStatus) -> Option<&str> {
     status.observed_config_hash.as_ref()?;
