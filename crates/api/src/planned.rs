@@ -264,11 +264,11 @@ impl Situation<'_> {
         })
     }
 
-    /// Whether planned stops account for the loss of the quorum. One of two voters has none alone.
+    /// Whether planned stops account for the loss of the quorum. An only voter loses it when the second one is promoted.
     fn is_outage_planned(self) -> bool {
         let voters = self.voters().count();
         let serving = self.voters().filter(|voter| voter.status == MemberStatus::Ready);
-        self.of_all_that_are_down().is_some() && (voters <= 2 || serving.count() < majority(voters))
+        self.of_all_that_are_down().is_some() && (voters <= 1 || serving.count() < majority(voters))
     }
 
     /// `None` if one member is down for no planned cause.

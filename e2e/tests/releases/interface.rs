@@ -169,7 +169,7 @@ impl Interface {
             json!({"flags": flags, "required": required, "variables": variables}),
         );
 
-        let commands = lines().skip_while(|line| *line != "Commands:").skip(1);
+        let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1);
         // The titles of groups are indented less.
         let commands = commands.take_while(|line| line.is_empty() || line.starts_with(' '));
         for command in commands.filter_map(|line| line.strip_prefix("  ")?.split_whitespace().next()) {

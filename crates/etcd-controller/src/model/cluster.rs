@@ -219,6 +219,8 @@ pub struct Tls {
     pub rotation: Option<Rotation>,
     /// For each port, the validity of the certificate that expires first, in seconds since 1970.
     pub validities: Vec<(&'static str, Range<i64>)>,
+    /// The validity of the certificate that clients get from the members.
+    pub server_validity: Option<Range<i64>>,
     /// What only the stewards may read: their certificates, and the name and password of etcd's root user, under the
     /// keys of [`api::steward::auth`].
     pub steward: SecretData,

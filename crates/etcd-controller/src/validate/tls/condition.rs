@@ -68,7 +68,7 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
     faults.sort();
     let found = if let Some((fault, _)) = faults.first() {
         let mut texts: Vec<_> = faults.iter().map(|(_, text)| text.clone()).collect();
-        let served = tls.and_then(super::rotation::server_validity);
+        let served = tls.and_then(|tls| tls.server_validity.as_ref());
         if etcd.spec.replicas > 0 && served.is_some_and(|validity| !validity.contains(&now.as_second())) {
             texts.insert(0, cause::CLIENTS_REFUSE_CERTIFICATE.to_owned());
         }

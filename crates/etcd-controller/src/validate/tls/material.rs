@@ -50,12 +50,14 @@ pub(crate) fn tls_material(etcd: &Etcd, referenced: &Referenced) -> Result<Tls, 
         applied_client_secret: applied(names::client_tls_secret),
         rotation: None,
         validities: Vec::new(),
+        server_validity: None,
         keeps_steward_secret: steward.is_none(),
         steward: steward.unwrap_or_default(),
         superseded_logins: superseded.collect(),
     };
     rotation::stage(etcd, referenced, &mut tls);
     tls.validities = rotation::validities(&tls);
+    tls.server_validity = rotation::server_validity(&tls);
     Ok(tls)
 }
 
