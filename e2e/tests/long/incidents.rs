@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use api::v1alpha1::Etcd;
+use api::v1alpha1::{Condition, Etcd};
 use e2e::{
     TestNamespace,
     namespace::{etcd, has, run},
@@ -208,10 +208,7 @@ async fn a_revoked_key_is_no_deleted_object() -> Result<()> {
         eventually(async || {
             ns.fill("/", 1, 1).await?;
             let etcd: Etcd = ns.api().get("t1").await?;
-            ensure!(
-                etcd.condition("BackupReady")
-                    .is_some_and(|ready| ready.is_false())
-            );
+            ensure!(etcd.condition("BackupReady").is_some_and(Condition::is_false));
             Ok(())
         })
         .await?;

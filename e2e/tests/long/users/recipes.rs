@@ -173,7 +173,9 @@ async fn milvus_uses_its_prefixes_and_checks_the_members() -> Result<()> {
         ] {
             use_keys(&mut client, prefix).await?;
         }
-        ensure!(client.member_list().await?.members().len() == 1);
+        #[expect(clippy::disallowed_methods, reason = "the application asks without a quorum too")]
+        let listed = client.member_list().await?;
+        ensure!(listed.members().len() == 1);
         client
             .alarm(etcd_client::AlarmAction::Get, etcd_client::AlarmType::None, None)
             .await?;
