@@ -60,9 +60,6 @@ fn each_change_excuses_its_own_symptoms_for_a_while() {
     );
     let (none, gone) = (Value::Null, (0, "PodMissing"));
     let fault = json!({"lastErrors": [{"code": "ImageNotPulled", "description": ""}]});
-    let starting = json!({"conditions": [{"type": "Ready", "status": "False", "reason": "Starting"}]});
-    let mut asleep = etcd(&[gone, (1, "NotServing")], &none);
-    asleep["spec"]["replicas"] = json!(0);
     let [x, o] = [true, false];
     for (about, etcd, order, minutes, expected) in [
         (
@@ -121,22 +118,20 @@ fn each_change_excuses_its_own_symptoms_for_a_while() {
             3,
             (None, [o, o, o, o, o, o]),
         ),
-        (
-            "a start",
-            etcd(&[gone, (1, "NotReported")], &starting),
-            None,
-            0,
-            (Some(Starting), [x, x, x, x, o, o]),
-        ),
-        (
-            "a hibernation",
-            asleep,
-            None,
-            0,
-            (Some(Hibernating), [x, x, x, x, o, o]),
-        ),
     ] {
         assert_eq!(verdicts(&etcd, order, minutes), expected, "{about}");
+    }
+}
+
+#[test]
+fn a_change_of_the_whole_cluster_excuses_each_member_and_no_other_fault() {
+    let down = [(0, "PodMissing"), (1, "NotServing")];
+    let starting = json!({"conditions": [{"type": "Ready", "status": "False", "reason": "Starting"}]});
+    let mut asleep = etcd(&down, &Value::Null);
+    asleep["spec"]["replicas"] = json!(0);
+    for (etcd, change) in [(etcd(&down, &starting), Starting), (asleep, Hibernating)] {
+        let excused = [true, true, true, true, false, false];
+        assert_eq!(verdicts(&etcd, None, 0), (Some(change), excused));
     }
 }
 
