@@ -162,7 +162,10 @@ impl TestNamespace {
 
     /// Waits until a condition of `t1` has a reason.
     pub async fn wait_for_reason(&self, type_: &str, reason: &str) -> anyhow::Result<Etcd> {
-        let has_reason = |etcd: &Etcd| etcd.condition(type_).is_some_and(|found| found.reason == reason);
+        let has_reason = |etcd: &Etcd| {
+            etcd.condition(type_)
+                .is_some_and(|found| found.reason == reason && !found.is_placeholder())
+        };
         self.wait_until("t1", &format!("have {type_} {reason}"), has_reason)
             .await
     }

@@ -326,13 +326,15 @@ fn awaits_custodian(etcd: &Etcd) -> bool {
 fn may_conditions_mislead(ctx: StepContext<'_>, seen: &Observed<'_>, done: &Executed) -> bool {
     let set = ctx.caches.stateful_set(seen.etcd);
     let has_written = !done.changes.is_empty();
-    let wakes_up = seen
-        .etcd
-        .condition(ready::TYPE)
-        .is_some_and(|ready| ready.status == ConditionStatus::Inactive);
     done.has_joiners
-        || wakes_up
+        || is_wake_up_unseen(seen.etcd)
         || is_update_condition_stale(seen.etcd, has_written, set.as_deref(), &seen.formed_members)
+}
+
+/// Whether an Etcd that is to have members still looks hibernated, which Helm takes for done.
+fn is_wake_up_unseen(etcd: &Etcd) -> bool {
+    let is_inactive = |ready: &Condition| ready.status == ConditionStatus::Inactive;
+    etcd.spec.replicas > 0 && etcd.condition(ready::TYPE).is_some_and(is_inactive)
 }
 
 /// Whether `AllMembersUpdated` is true although members may be outdated. `has_written` says that this reconcile has

@@ -1,9 +1,11 @@
 //! A rewind, a hibernation and a takeover, each without faults.
 
 use anyhow::{Result, ensure};
+use api::{labels::annotation, v1alpha1::Etcd};
 use e2e::{
     namespace::run, quiet::run_quietly, store::Store, takeover::stand_in::there_and_back, tasks::ABANDONED,
 };
+use kube::ResourceExt as _;
 
 #[tokio::test]
 #[ignore = "needs Druid in the dev cluster"]
@@ -29,6 +31,10 @@ async fn an_etcd_wakes_up_with_the_keys_of_its_final_snapshot() -> Result<()> {
         let awake = ns.start_with_store(1, &ns.store(Store::S3, "s3").await?).await?;
         ns.put_keys("t1-0", "/kept/", 3).await?;
         ns.hibernate().await?;
+        // Gardener waits for the answer to each request, also during a hibernation.
+        ns.request_operation("t1", "reconcile").await?;
+        let is_answered = |etcd: &Etcd| !etcd.annotations().contains_key(annotation::OPERATION);
+        ns.wait_until("t1", "lose its request", is_answered).await?;
         ns.check_restored_keys(Store::S3, "/kept/", 3).await?;
         ns.start_etcd(&awake).await?;
         ensure!(ns.count_keys("t1-0", "/kept/").await? == 3, "keys are missing");

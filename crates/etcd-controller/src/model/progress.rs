@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use api::{
+    planned::{Situation, Symptom},
+    v1alpha1::Etcd,
+};
+use jiff::Timestamp;
 use service::{Reason, error_chain};
 use steward_client::StewardError;
 
@@ -14,6 +19,19 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// How long a pod of a new setup may take to serve without a known fault. An autoscaler may add a node, a volume may be
 /// attached to another node, and etcd may open a large database.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// Whether a call to a steward that has failed with this `reason` did so because members start.
+pub(crate) fn is_expected_failure(etcd: &Etcd, reason: &str, misses_members: bool, now: Timestamp) -> bool {
+    let situation = Situation {
+        etcd,
+        records: &[],
+        claims: &[],
+        tasks: None,
+        now,
+    };
+    [StewardError::UNREACHABLE, StewardError::PRECONDITION].contains(&reason)
+        && situation.excuse(Symptom::FailedCall { misses_members }).is_some()
+}
 
 /// The state of a change after this reconcile. It decides what the status says, when to reconcile again, and whether
 /// the rollout may replace pods.

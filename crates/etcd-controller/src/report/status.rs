@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use api::{
     etcd_version::EtcdVersion,
     labels, names,
-    planned::{FAULT_GRACE_PERIOD, Situation, Symptom},
+    planned::FAULT_GRACE_PERIOD,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberRef, LastError, LastOperation, LastOperationState,
         LastOperationType,
@@ -17,14 +17,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use service::{Reason as _, clock, error_chain};
-use steward_client::StewardError;
 
 use crate::{
     execute::rollout::obstacle::{POD_REFUSED, ROLLOUT_BLOCKED},
     model::{
         error::ReconcileError,
         operation::is_observed,
-        progress::{Blockage, Progress},
+        progress::{Blockage, Progress, is_expected_failure},
     },
     objects::{diagnose::Diagnosis, read::member_objects::configuration_refusal},
 };
@@ -92,17 +91,8 @@ impl ReconcileOutcome {
     /// Reports a failed call to a steward as progress instead of an error while members start, as after a hibernation
     /// or in a rollout. Such a call is expected to fail, and is repeated. It stays an error if a member has a fault.
     pub(crate) fn tolerate_starting_members(&mut self, etcd: &Etcd, diagnosis: &Diagnosis, now: Timestamp) {
-        let situation = Situation {
-            etcd,
-            records: &[],
-            claims: &[],
-            tasks: None,
-            now,
-        };
-        let misses_members = diagnosis.misses_members();
         if let Self::Unfinished(Progress::Blocked { code, description }) = self
-            && [StewardError::UNREACHABLE, StewardError::PRECONDITION].contains(code)
-            && situation.excuse(Symptom::FailedCall { misses_members }).is_some()
+            && is_expected_failure(etcd, code, diagnosis.misses_members(), now)
             && diagnosis.faults.is_empty()
         {
             let description = format!("members are starting, and until then {description}");
@@ -368,6 +358,8 @@ fn now() -> Time {
 
 #[cfg(test)]
 mod tests {
+    use steward_client::StewardError;
+
     use super::*;
 
     fn etcd(status: &Value) -> Etcd {

@@ -29,13 +29,14 @@ use std::{
 use api::{
     Namespaced,
     capability::Capability,
-    conditions::{policy_met, user_ready},
+    conditions::{all_members_ready, policy_met, user_ready},
     labels::class_of,
     names,
-    v1alpha1::{Etcd, EtcdMember, EtcdUser, KeyAccess},
+    v1alpha1::{Condition, Etcd, EtcdMember, EtcdUser, KeyAccess},
 };
 use async_trait::async_trait;
 use futures::TryStreamExt as _;
+use jiff::Timestamp;
 use kube::{
     Resource, ResourceExt as _,
     api::ListParams,
@@ -53,7 +54,7 @@ use operator::{
     reconcile::{self, Guarded, Reconciler},
     request_error,
 };
-use service::health::Readiness;
+use service::{Reason as _, health::Readiness};
 use steward_client::{StewardCalls, locator::by_rank, members::apply_users};
 use steward_proto::v1::{Access, ApplyUsersRequest, ApplyUsersResponse, Permission, User};
 
@@ -65,7 +66,7 @@ use crate::{
     model::{
         operation::requested_operation,
         per_etcd::PerEtcd,
-        progress::{RESYNC_INTERVAL, RETRY_AFTER},
+        progress::{RESYNC_INTERVAL, RETRY_AFTER, is_expected_failure},
     },
     objects::{
         read::{caches::Caches, watches::access_state},
@@ -379,7 +380,12 @@ impl UsersOfEtcd {
         }
         let applied = apply_users(&*self.stewards, &by_rank(etcd, members), request).await;
         let applied = applied.map_err(Fault::from);
-        if let Err(fault) = &applied {
+        let misses_members = etcd
+            .condition(all_members_ready::TYPE)
+            .is_some_and(Condition::is_false);
+        if let Err(fault) = &applied
+            && !is_expected_failure(etcd, fault.reason(), misses_members, Timestamp::now())
+        {
             // A deleted EtcdUser has no status that could say so.
             let events = &self.context.events;
             events
