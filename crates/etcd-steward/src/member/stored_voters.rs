@@ -4,7 +4,10 @@
 //!   say so itself, because it answers no client before it knows a leader.
 //! - They show which entries an old release of etcd has left outdated in the database, for `peer_urls` to repair.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use api::{conditions::cause, steward::ClusterConfig};
 use etcd_storage::{schema::StoredMember, validate::DataDir};
@@ -74,22 +77,13 @@ impl StoredVoters {
             return Some(text);
         }
         let others = list.voters.iter().filter(|voter| voter.id != list.own_id);
-        let silent = unreachable(
-            others.map(|voter| (display_name(voter), &voter.peer_urls[..])),
-            connector,
-        )
-        .await;
+        let peers = others.map(|voter| (display_name(voter), &voter.peer_urls[..]));
+        let silent = SilentPeers::among(peers, connector).await;
         let voters = Voters {
             total: list.voters.len(),
-            serving: list.voters.len() - silent.len(),
+            serving: list.voters.len() - silent.names.len(),
         };
-        (!voters.have_quorum()).then(|| {
-            format!(
-                "etcd waits for a quorum: it {} {}",
-                cause::PEERS_UNREACHABLE,
-                silent.join(", ")
-            )
-        })
+        (!voters.have_quorum()).then(|| format!("etcd waits for a quorum: {silent}"))
     }
 }
 
@@ -100,27 +94,45 @@ pub(super) async fn describe_unreachable_peers(
     connector: &Connector,
 ) -> Option<String> {
     let others = wanted.members.iter().filter(|member| member.name != own);
-    let urls = others.clone().flat_map(|member| &member.peer_urls);
     let peers = others.map(|member| (member.name.clone(), &member.peer_urls[..]));
-    let lookups = join_all(urls.map(|url| has_address(url)));
-    let (silent, lookups) = tokio::join!(unreachable(peers, connector), lookups);
-    let names = (!silent.is_empty()).then(|| silent.join(", "))?;
-    Some(if lookups.contains(&true) {
-        format!("it {} {names}", cause::PEERS_UNREACHABLE)
-    } else {
-        format!("it can't resolve the names of {names}: their pods are missing, or DNS fails")
-    })
+    let silent = SilentPeers::among(peers, connector).await;
+    (!silent.names.is_empty()).then(|| silent.to_string())
 }
 
-/// The names of the `peers` at none of whose URLs a process accepts a connection.
-async fn unreachable(peers: impl Iterator<Item = (String, &[String])>, connector: &Connector) -> Vec<String> {
-    let dials = peers.map(|(name, urls)| async move {
-        let dials = urls.iter().map(|url| connector.is_listening(url));
-        (!join_all(dials).await.contains(&true)).then_some(name)
-    });
-    let mut silent: Vec<_> = join_all(dials).await.into_iter().flatten().collect();
-    silent.sort();
-    silent
+/// The peers at none of whose URLs a process accepts a connection.
+struct SilentPeers {
+    names: Vec<String>,
+    /// Whether the host of one of them resolves. Otherwise nothing is known about their ports.
+    have_addresses: bool,
+}
+
+impl SilentPeers {
+    async fn among(peers: impl Iterator<Item = (String, &[String])>, connector: &Connector) -> Self {
+        let dials = peers.map(|(name, urls)| async move {
+            let dials = join_all(urls.iter().map(|url| connector.is_listening(url)));
+            let (dials, lookups) = tokio::join!(dials, join_all(urls.iter().map(|url| has_address(url))));
+            (!dials.contains(&true)).then(|| (name, lookups.contains(&true)))
+        });
+        let silent: BTreeMap<_, _> = join_all(dials).await.into_iter().flatten().collect();
+        Self {
+            have_addresses: silent.values().any(|has_address| *has_address),
+            names: silent.into_keys().collect(),
+        }
+    }
+}
+
+impl fmt::Display for SilentPeers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = self.names.join(", ");
+        if self.have_addresses {
+            write!(f, "it {} {names}", cause::PEERS_UNREACHABLE)
+        } else {
+            write!(
+                f,
+                "it can't resolve the names of {names}: their pods are missing, or DNS fails"
+            )
+        }
+    }
 }
 
 /// Describes the case that a quorum is impossible, because too few of the voters are wanted.

@@ -267,7 +267,7 @@ async fn quo_an_impossible_quorum_is_reported() -> anyhow::Result<()> {
     rig.wait_until("it reports which members don't answer", async || {
         let (reason, message) = rig.members[0].condition("Ready").await?;
         ensure!(
-            reason == "QuorumMissing" && message.contains("nothing listens"),
+            reason == "QuorumMissing" && message.contains("the peer port of t1-1, t1-2"),
             "{reason}: {message}"
         );
         Ok(())
