@@ -21,6 +21,7 @@ h() { "helm$major" --namespace "$namespace" --kube-as-user "system:serviceaccoun
 succeeds() { h "$@" || die "helm$major $*: $(cat "$work/out")"; }
 etcdctl() { druidctl --namespace "$namespace" etcdctl shop-etcd -- "$@"; }
 has_its_key() { [[ $(etcdctl get /app/key --print-value-only) == kept ]] || die "helm$major: the key is lost"; }
+gets_no_volume() { k wait "etcd/$1" --for=jsonpath='{.status.reason}'=VolumeNotBound --timeout=2m >/dev/null; } # gets_no_volume ETCD
 
 agree() { # agree ARGO_CD FLUX KINDS: what the checks have to say about the objects of these kinds
   k get "$3" -o json | jq --arg argo "$1" --arg flux "$2" '[.items[] | {name: "is live", object: ., expect: [$argo, $flux]}]' >"$work/cases"
@@ -60,7 +61,7 @@ installs_at_once() { # installs_at_once WHAT FLAG...: either refused with the ca
 life() {
   does_not_work install "${release[@]}" --set storageClass=missing --atomic
   if ((major == 3)); then
-    k wait etcd/shop-etcd --for=jsonpath='{.status.reason}'=VolumeNotBound --timeout=2m >/dev/null
+    gets_no_volume shop-etcd
     succeeds uninstall shop
   fi
   installs_at_once "the retry of a failed atomic install" --atomic
@@ -91,6 +92,7 @@ life() {
 
   release+=(--set name=other)
   does_not_work install "${release[@]}" --set storageClass=missing --wait
+  gets_no_volume other # until the custodian has reported the volumes, the guard refuses another class
   within 120 agree Progressing InProgress etcds,etcdusers
   deploys "the correction of a failed install" upgrade "${release[@]}" --set "storageClass=$class" --wait
 }
