@@ -150,3 +150,38 @@ fn a_steward_expects_only_waits_that_no_lost_volume_causes() {
         );
     }
 }
+
+#[test]
+fn a_failed_call_is_only_excused_while_members_start() {
+    let with = |type_: &str, status: &str| json!({"conditions": [{"type": type_, "status": status, "reason": "", "lastTransitionTime": NOON}]});
+    for (about, status, misses_members, minutes, expected) in [
+        ("a cluster that serves", Value::Null, false, 0, false),
+        ("a wake-up", json!({"hadQuorum": false}), false, 0, true),
+        ("a new quorum", with("Ready", "True"), false, 0, true),
+        ("an old quorum", with("Ready", "True"), false, 30, false),
+        (
+            "a member restarts",
+            with("AllMembersReady", "False"),
+            true,
+            1,
+            true,
+        ),
+        (
+            "a member stays away",
+            with("AllMembersReady", "False"),
+            true,
+            30,
+            false,
+        ),
+    ] {
+        let situation = Situation {
+            etcd: &from_value(etcd(&[], &status)).unwrap(),
+            records: &[],
+            claims: &[],
+            tasks: None,
+            now: NOON.parse::<Timestamp>().unwrap() + Duration::from_mins(minutes),
+        };
+        let excuse = situation.excuse(Symptom::FailedCall { misses_members });
+        assert_eq!(excuse.is_some(), expected, "{about}");
+    }
+}

@@ -191,6 +191,18 @@ fn an_alarm_is_a_problem() {
 }
 
 #[test]
+fn a_full_database_gets_more_quota_only_until_that_is_raised() {
+    let status = json!({"alarms": ["NOSPACE"], "dbSize": "100Mi", "stillFull": "all of it is in use"});
+    for (quota, expected) in [("100Mi", r#""quota":"200Mi""#), ("200Mi", "tries to free space")] {
+        let mut etcd = healthy();
+        etcd.spec.etcd.quota = Some(Quantity(quota.to_owned()));
+        let report = Report::new(&etcd, &[member("main-0", "main", &status)], &[], None, now());
+        let step = report.problems[0].next_step.as_deref().unwrap();
+        assert!(step.contains(expected), "{quota}: {step}");
+    }
+}
+
+#[test]
 fn details_contain_members_and_messages() {
     let unhealthy = etcd(
         3,

@@ -214,6 +214,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn blames_a_port_only_if_a_peer_has_an_address() {
+        let connector = Connector::plain("http://127.0.0.1:1");
+        for (url, expected) in [
+            ("http://127.0.0.1:1", cause::PEERS_UNREACHABLE),
+            ("", "can't resolve"),
+        ] {
+            let urls = [url.to_owned()];
+            let peers = [("b".to_owned(), &urls[..])];
+            let text = SilentPeers::among(peers.into_iter(), &connector)
+                .await
+                .to_string();
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+
+    #[tokio::test]
     async fn names_voters_that_nothing_listens_for() {
         let stored = StoredVoters::default();
         let connector = Connector::plain("http://127.0.0.1:1");

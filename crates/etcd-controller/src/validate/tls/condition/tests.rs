@@ -2,7 +2,10 @@ use k8s_openapi::{ByteString, api::core::v1::Secret};
 use serde_json::json;
 
 use super::*;
-use crate::pki::{Authority, CertificateSpec, CertifiedKey, Usage};
+use crate::{
+    pki::{Authority, CertificateSpec, CertifiedKey, Usage},
+    validate::tls::material::tls_material,
+};
 
 const DAY: i64 = 86_400;
 
@@ -149,6 +152,24 @@ fn each_fault_of_a_certificate_has_its_reason() {
         assert_eq!(found.reason, expected, "{}", found.message);
         assert!(found.message.contains(part), "{}", found.message);
         assert_eq!(found.is_true(), expected == condition::VALID);
+    }
+}
+
+#[test]
+fn only_the_certificate_of_the_server_keeps_all_clients_out() {
+    let (authority, other) = (Authority::create().unwrap(), Authority::create().unwrap());
+    let (server, client) = (issue(&authority, &NAMES), issue(&other, &[]));
+    let now = Timestamp::now().as_second();
+    for (days, expected) in [(0, false), (352, false), (366, true)] {
+        let referenced = Referenced {
+            read_at: Timestamp::from_second(now + days * DAY).unwrap(),
+            ..with_certificates(&authority.certified_key().certificate, &server, &client)
+        };
+        let tls = tls_material(&etcd(), &referenced).unwrap();
+        let found = assess(&etcd(), &referenced, Some(&tls)).unwrap();
+        assert!(found.is_false(), "{}", found.message);
+        let refuses = found.message.contains(cause::CLIENTS_REFUSE_CERTIFICATE);
+        assert_eq!(refuses, expected, "{}", found.message);
     }
 }
 
