@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use api::v1alpha1::{EtcdMemberStatus, find_condition};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -17,7 +18,7 @@ use testkit::{
     machine::{built_binary, free_port, tool, write_kubeconfig},
     member::Member,
     rig::{Rig, Setup},
-    steps::install_fake_etcd,
+    steps::{install_fake_etcd, status},
 };
 use tokio::process::Command;
 
@@ -221,8 +222,10 @@ async fn launch_a_new_configuration_reaches_members_that_never_served() -> anyho
     let (before, changed) = (etcds(&rig), Instant::now());
     rig.change_options(json!({}))?;
     rig.wait_until("the members wait", async || {
-        let (reason, message) = rig.members[0].condition("Restarting").await?;
-        ensure!(reason == "WaitingForTurn", "{reason}: {message}");
+        // `GetMember` asks the three silent etcds first, which takes as long as the wait that it should see.
+        let own: EtcdMemberStatus = serde_json::from_value(status(&rig).await?)?;
+        let restarting = find_condition(&own.conditions, "Restarting").context("no condition Restarting")?;
+        ensure!(restarting.reason == "WaitingForTurn", "{restarting:?}");
         Ok(())
     })
     .await?;
