@@ -24,13 +24,18 @@ const LOG_LINES: i64 = 4;
 const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl TestNamespace {
-    /// The tasks that haven't ended, the conditions that aren't true, and the end of the stewards' logs.
+    /// The tasks that haven't succeeded, the conditions that aren't true, and the end of the stewards' logs.
     pub async fn diagnosis(&self) -> String {
         let mut statements = Vec::new();
         for task in self.all::<EtcdOpsTask>().await {
             let (name, status) = (task.name_any(), task.status.unwrap_or_default());
-            if !status.state.iter().any(TaskState::is_terminal) {
-                let state = json!([status.progress, status.steps.last(), status.last_errors.last()]);
+            if status.state != Some(TaskState::Succeeded) {
+                let state = json!([
+                    status.state,
+                    status.progress,
+                    status.steps.last(),
+                    status.last_errors.last()
+                ]);
                 statements.push(format!("task {name}: {state}"));
             }
         }
