@@ -43,9 +43,8 @@ pub struct Scanner {
     /// The newest bytes, which are the checksum if nothing follows.
     tail: [u8; checksum::LEN],
     tail_len: usize,
-    hasher: BackgroundSha256,
-    /// If so, nothing is hashed.
-    trusts_checksum: bool,
+    /// `None` if the stated checksum is trusted.
+    hasher: Option<BackgroundSha256>,
     pages: PageScanner,
     /// Bytes of the database so far, without the tail.
     len: u64,
@@ -63,8 +62,7 @@ impl Scanner {
         Self {
             tail: [0; checksum::LEN],
             tail_len: 0,
-            hasher: BackgroundSha256::default(),
-            trusts_checksum: false,
+            hasher: Some(BackgroundSha256::default()),
             pages: PageScanner::new(temp_dir),
             len: 0,
             overrides,
@@ -73,7 +71,7 @@ impl Scanner {
 
     /// Takes the checksum as it is stated. Only for a [pinned](crate::object::Object::is_pinned) object.
     pub(crate) fn trust_checksum(&mut self) {
-        self.trusts_checksum = true;
+        self.hasher = None;
     }
 
     /// Takes the next uncompressed bytes of the stream. [`Scanner::finish`] reports what is wrong with them.
@@ -95,14 +93,14 @@ impl Scanner {
     pub(crate) fn append_checksum(&mut self) -> Sha256Sum {
         let tail = self.tail;
         self.pass(&tail[..self.tail_len]);
-        let sum = self.hasher.sum();
+        let sum = self.sum();
         (self.tail, self.tail_len) = (sum.0, checksum::LEN);
         sum
     }
 
     fn pass(&mut self, bytes: &[u8]) {
-        if !self.trusts_checksum {
-            self.hasher.update(bytes);
+        if let Some(hasher) = &mut self.hasher {
+            hasher.update(bytes);
         }
         self.pages.update(bytes);
         self.len += bytes.len() as u64;
@@ -153,10 +151,9 @@ impl Scanner {
     }
 
     fn sum(&mut self) -> Sha256Sum {
-        if self.trusts_checksum {
-            Sha256Sum(self.tail)
-        } else {
-            self.hasher.sum()
+        match &mut self.hasher {
+            Some(hasher) => hasher.sum(),
+            None => Sha256Sum(self.tail),
         }
     }
 
@@ -167,7 +164,7 @@ impl Scanner {
             .page_size()
             .is_some_and(|page_size| (self.len + self.tail_len as u64).is_multiple_of(page_size as u64));
         match (stated == found, ends_with_page) {
-            (true, true) if self.trusts_checksum => Some(ChecksumFault::Missing),
+            (true, true) if self.hasher.is_none() => Some(ChecksumFault::Missing),
             (true, _) => None,
             (false, true) => Some(ChecksumFault::Missing),
             (false, false) => Some(ChecksumFault::Mismatch),

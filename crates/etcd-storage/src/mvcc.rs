@@ -13,6 +13,10 @@ use crate::varint::{put_varint, take_varint};
 /// panics at a write beyond the last one, so this leaves half of them.
 pub const MAX_START_REVISION: i64 = i64::MAX / 2;
 
+/// An upper estimate of what a record takes in the database besides its key and value: bbolt's element, the revision, and the
+/// numbers that etcd stores with a key.
+pub const RECORD_OVERHEAD: u64 = 64;
+
 /// Revision of a single change, as in etcd's `mvcc.Revision`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {

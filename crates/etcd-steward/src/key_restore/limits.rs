@@ -1,5 +1,7 @@
 //! What fits into a transaction, and into the database.
 
+use etcd_storage::mvcc::RECORD_OVERHEAD;
+
 use crate::etcd_config::running::{DEFAULT_QUOTA_BYTES, RunningConfig};
 
 /// etcd's defaults.
@@ -15,8 +17,6 @@ const REQUEST_OVERHEAD: usize = 128;
 
 const PAGE_BYTES: u64 = 4096;
 const PAGE_HEADER_BYTES: u64 = 16;
-/// bbolt's element, the revision, and the numbers that etcd stores with a key.
-const RECORD_OVERHEAD: u64 = 64;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {

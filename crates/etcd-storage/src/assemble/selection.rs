@@ -19,11 +19,9 @@ use crate::{
     checksum::Sha256Sum,
     delta::EventKind,
     keep_index::{KeepIndex, KeepIndexBuilder},
+    mvcc::RECORD_OVERHEAD,
     object::{Object, Readers, read_ahead},
 };
-
-/// bbolt's element, the revision, and the numbers that etcd stores with a key.
-const RECORD_OVERHEAD: u64 = 64;
 
 /// The result of the first pass over a chain. Records are known by their ordinals in the whole history.
 pub(super) struct Selection<'c> {
