@@ -4,7 +4,7 @@
 //! the end of the keyspace take quadratic time. Here a range ends with a prefix of its start, whose length follows the counts.
 
 /// Counting this many keys costs etcd about as much as reading a page.
-const CHEAP_COUNT: i64 = 2048;
+const CHEAP_COUNT: i64 = 1024;
 /// Bounds the number of empty ranges after keys with a long common prefix.
 const MAX_PREFIX_BITS: usize = 8 * 512;
 
