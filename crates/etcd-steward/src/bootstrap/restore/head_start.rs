@@ -61,20 +61,27 @@ impl HeadStart {
         if !self.0.is_finished() {
             return None;
         }
-        let mut early = self.0.await.ok()?.ok()?;
+        let mut early = self.0.await.ok()?.inspect_err(log_failure).ok()?;
         // The bump grows with the time since the last snapshot, in which the lost cluster may have gone on.
         let is_raised_enough = early.bump.map(|early| early + MIN_REVISION_BUMP / 2) >= bump;
         if early.plan != *plan || !is_raised_enough {
             return None;
         }
         let restored = early.progress.report_until_done(early.engine.take()?).await;
-        let restored = restored.ok()?.ok()?;
+        let restored = restored.ok()?.inspect_err(log_failure).ok()?;
         let path = volume::restored_path(&early.context.data_dir);
         volume::remove(&path).ok()?;
         fs::rename(rehearsal_folder(&early.context).join("data"), &path).ok()?;
         info!("took the data that was restored during the wait for the other members");
         Some(NewDataDir { path, restored })
     }
+}
+
+fn log_failure(error: &RestoreError) {
+    info!(
+        error = error_chain(error),
+        "the restore that began during the wait for the other members has failed, so a new one begins"
+    );
 }
 
 impl EarlyRestore {
