@@ -1,6 +1,6 @@
 //! Escapes text and lays out tables for the command lines.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 
 use comfy_table::{Row, Table, presets};
 
@@ -29,6 +29,12 @@ fn reorders(char: char) -> bool {
     matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// A number with its noun, such as "1 key" or "3 keys". The noun must form its plural with an "s".
+pub fn counted<N: Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
+    let ending = if number == N::from(1) { "" } else { "s" };
+    format!("{number} {noun}{ending}")
+}
+
 /// An empty table without borders, as kubectl prints them. Cells may contain colors, so the table doesn't escape them.
 pub fn table(header: impl Into<Row>) -> Table {
     let mut table = Table::new();
@@ -48,5 +54,10 @@ mod tests {
         let text = "ä\u{1b}[2J\r\u{9b}\u{61c}\u{202e}\t\n";
         assert_eq!(escape(text), "ä\\u001b[2J\\u000d\\u009b\\u061c\\u202e\t\n");
         assert_eq!(escape_line("a\tb\nc"), "a b c");
+    }
+
+    #[test]
+    fn only_one_takes_the_singular() {
+        assert_eq!([0, 1, 2].map(|number| counted(number, "key")), ["0 keys", "1 key", "2 keys"]);
     }
 }
