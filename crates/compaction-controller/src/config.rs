@@ -10,17 +10,17 @@ use serde::{Deserialize, Serialize};
 pub struct Config {
     /// Images of Jobs.
     pub images: Images,
-    /// Revisions in delta snapshots from which on a Job compacts.
+    /// Number of revisions in delta snapshots at which a Job compacts them.
     pub events_threshold: i64,
-    /// Revisions in delta snapshots from which on a full snapshot is taken instead.
+    /// Number of revisions in delta snapshots at which a full snapshot is taken instead.
     pub trigger_full_snapshot_threshold: i64,
-    /// Size of delta snapshots, before compression, from which on a Job compacts. With `null`, any size is fine.
+    /// Size of the delta snapshots, before compression, at which a Job compacts them. `null` turns this threshold off.
     pub delta_size_threshold: Option<Quantity>,
     /// How long a Job may take.
     pub active_deadline: Duration,
-    /// After so many failed Jobs in a row, a full snapshot is taken instead.
+    /// After this many failed Jobs in a row, a full snapshot is taken instead.
     pub max_failed_jobs: u32,
-    /// Least time between two Jobs that delete old backups of an Etcd that hibernates.
+    /// Minimum time between two Jobs that delete old backups of an Etcd that hibernates.
     pub retention_interval: Duration,
 }
 

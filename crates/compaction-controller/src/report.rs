@@ -29,7 +29,7 @@ const ACTION: &str = "Compaction";
 pub async fn job_created(context: &Context, etcd: &Etcd, attempt: u32, backlog: Backlog) {
     info!(attempt, events = backlog.events, "compaction has started");
     let note = format!(
-        "{} revisions are in delta snapshots: compacting them by Job {}",
+        "the delta snapshots have reached a compaction threshold (revisions: {}): Job {} compacts them",
         backlog.events,
         names::compaction_job(&etcd.name_any())
     );
@@ -112,7 +112,7 @@ pub async fn publish_result(context: &Context, etcd: &Etcd, result: &JobResult) 
     if result.succeeded {
         events.normal(etcd, ACTION, "SnapshotsCompacted", message).await;
     } else {
-        let note = format!("{message}. Backups may not restore before it succeeds");
+        let note = format!("{message}. The backups may not be restorable until a compaction succeeds");
         events.warning(etcd, ACTION, condition::FAILED, note).await;
     }
 }
@@ -121,7 +121,7 @@ fn message(result: &JobResult) -> String {
     if result.succeeded {
         "the stored snapshots were compacted into a full snapshot".to_owned()
     } else {
-        format!("{}; it will be tried again", result.message)
+        format!("{}; the compaction will be tried again", result.message)
     }
 }
 

@@ -246,15 +246,15 @@ fn secondary(
 
 fn mismatched(type_: &str, mismatch: &Mismatch, hibernates: bool) -> Condition {
     let (status, advice) = match mismatch {
-        Mismatch::KeysUnknown => (Unknown, "If this lasts, see its log"),
-        Mismatch::SecretMissing(_) => (False, "Keep the volumes, and create it again"),
+        Mismatch::KeysUnknown => (Unknown, "If this persists, see the etcd-controller's log"),
+        Mismatch::SecretMissing(_) => (False, "Keep the volumes, and create the Secret again"),
         _ if hibernates => (
             False,
-            "Keep the volumes, and take the change back or wake the Etcd up",
+            "Keep the volumes, and revert the change or wake the Etcd up",
         ),
         _ => (
             False,
-            "The members catch up when the change has reached their pods",
+            "The members store new backups when the change has reached their pods",
         ),
     };
     Condition::new(type_, status, mismatch.reason(), format!("{mismatch}. {advice}"))
@@ -263,10 +263,12 @@ fn mismatched(type_: &str, mismatch: &Mismatch, hibernates: bool) -> Condition {
 fn hibernated(type_: &str, up_to_date: ConditionStatus) -> Condition {
     let message = match up_to_date {
         True => {
-            "the Etcd is scaled to zero; its backups were up to date then, and their store and keys are still the same"
+            "the Etcd is scaled to zero; its backups were up to date when it stopped, and their store and \
+             keys haven't changed"
         }
         _ => {
-            "the Etcd is scaled to zero, and nothing shows that the store has its last writes: keep the volumes"
+            "the Etcd is scaled to zero, and it isn't certain that the backups contain its last writes: \
+             keep the volumes"
         }
     };
     Condition::new(type_, up_to_date, shared::NOT_CHECKED, message)
@@ -274,13 +276,14 @@ fn hibernated(type_: &str, up_to_date: ConditionStatus) -> Condition {
 
 /// A False `BackupReady` if the spec asks for encryption, but the backup owner's pod has no keys.
 ///
-/// The steward itself reports success for plain snapshots while the spec can't be applied.
+/// The steward itself reports success for unencrypted snapshots while the spec can't be applied.
 fn not_encrypted(spec: &EtcdSpec, members: &[AssessedMember<'_>]) -> Option<Condition> {
     let owner = backup_owner(members).filter(|_| spec.backup.encryption.is_some())?;
     let pod = owner.observed.pod.as_ref()?.spec.as_ref()?;
     (!has_encryption_keys(pod)).then(|| {
         let message = format!(
-            "spec.backup.encryption hasn't reached {}, which stores plain text or nothing until its pod is replaced",
+            "spec.backup.encryption hasn't reached {}, which stores unencrypted snapshots, or none, until \
+             its pod is replaced",
             owner.observed.name
         );
         Condition::new(backup_ready::TYPE, False, backup_ready::NOT_ENCRYPTED, message)
@@ -299,12 +302,15 @@ fn with_compaction(mut backup: Condition, cluster: &ObservedCluster) -> Conditio
     };
     if [compaction::CHAIN_DAMAGED, compaction::PROCESS_FAILURE].contains(&failed.reason.as_str()) {
         let message = format!(
-            "the backups may not restore, their compaction has failed: {}",
+            "the backups may not be restorable, because their compaction has failed: {}",
             failed.message
         );
         return Condition::new(backup.type_, False, compaction::FAILED, message);
     }
-    backup.message = format!("{}; they aren't compacted: {}", backup.message, failed.reason);
+    backup.message = format!(
+        "{}; the backups aren't compacted: {}",
+        backup.message, failed.reason
+    );
     backup
 }
 

@@ -22,7 +22,7 @@ pub fn describe_mismatch(cluster: &ObservedCluster, members: &[AssessedMember<'_
         ("with", "without")
     };
     Some(format!(
-        "clients are served {actual} TLS by {}, and the spec wants it {wanted}: {cause}",
+        "clients are served {actual} TLS by {}, but the spec requires serving them {wanted} TLS: {cause}",
         names.join(", ")
     ))
 }

@@ -110,7 +110,7 @@ pub(crate) fn data_volumes_ready(
         .find_map(|member| Some((Finding::Outgrown, member.name(), outgrown(member, &cluster.etcd)?)));
     findings.extend(outgrown);
     let Some(worst) = findings.iter().map(|(finding, ..)| *finding).max() else {
-        let message = "each member has its volume";
+        let message = "each member's volume is bound";
         return Condition::new(reason::TYPE, ConditionStatus::True, reason::BOUND, message);
     };
     let details: Vec<_> = findings
@@ -156,7 +156,7 @@ fn reported(member: &AssessedMember<'_>) -> Option<(Finding, String)> {
         claim.annotations().contains_key(annotation::REPLACEMENT) && (member.is_leaving() || is_deleted)
     };
     if claim.is_some_and(|claim| is_replaced(claim)) {
-        return Some((Finding::Different, "it gets a new volume".to_owned()));
+        return Some((Finding::Different, "its volume is being replaced".to_owned()));
     }
     let initialized = member.condition(member_condition::INITIALIZED);
     if let Some(initialized) = initialized.filter(|initialized| initialized.is_false()) {
@@ -183,7 +183,7 @@ fn assess(claim: &PersistentVolumeClaim, now: Timestamp) -> Option<(Finding, Str
     }
     if claim.metadata.deletion_timestamp.is_some() {
         let detail = format!(
-            "PersistentVolumeClaim {name} was deleted, and goes with its volume as soon as the pod stops"
+            "PersistentVolumeClaim {name} was deleted, and will be removed with its volume as soon as the pod stops"
         );
         return Some((Finding::Terminating, detail));
     }
@@ -198,7 +198,7 @@ fn assess(claim: &PersistentVolumeClaim, now: Timestamp) -> Option<(Finding, Str
     );
     let is_smaller = size(current)? < size(wanted)?;
     is_smaller.then(|| {
-        let detail = format!("PersistentVolumeClaim {name} has {} of {}", current.0, wanted.0);
+        let detail = format!("PersistentVolumeClaim {name} has {} of the requested {}", current.0, wanted.0);
         match resize_error(claim) {
             Some(error) => (
                 Finding::ResizeFailed,
@@ -208,8 +208,8 @@ fn assess(claim: &PersistentVolumeClaim, now: Timestamp) -> Option<(Finding, Str
                 None => (Finding::Resizing, detail),
                 Some((_, finding @ Finding::RestartRequired)) => (finding, format!("{detail}, and its file system grows when the pod is replaced")),
                 Some((_, finding)) => (finding, format!(
-                    "{detail}, and doesn't grow: see its Events, and take storageCapacity back, or hibernate the Etcd \
-                     if the storage only enlarges detached volumes"
+                    "{detail}, and isn't growing: see the claim's Events, and revert spec.storageCapacity, \
+                     or hibernate the Etcd if the storage only enlarges detached volumes"
                 )),
             },
         }

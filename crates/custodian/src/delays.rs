@@ -2,8 +2,8 @@
 //!
 //! # Example
 //!
-//! `main-0` loses packets. Its steward reports slow round trips to both peers, and theirs report them to `main-0`. That
-//! member is at one end of each slow link, so it is the one that is named.
+//! `main-0` loses packets. Its steward reports slow round trips to both peers, and the peers' stewards report slow
+//! round trips to `main-0`. `main-0` is at one end of every slow link, so the condition names only `main-0`.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ use api::{
 
 use crate::member::AssessedMember;
 
-/// `None` unless a member reports a delay. A member that doesn't serve has a more exact reason, and its link says nothing.
+/// `None` unless a member reports a delay. Members that don't serve are ignored: other conditions report them, and
+/// round trips to them say nothing about the network.
 pub(crate) fn members_responsive(members: &[AssessedMember<'_>]) -> Option<Condition> {
     let serving = || members.iter().filter(|member| member.is_ready());
     let reports = || serving().filter_map(|member| Some((member.name(), member.reported?.delays.as_ref()?)));
@@ -49,7 +50,7 @@ pub(crate) fn members_responsive(members: &[AssessedMember<'_>]) -> Option<Condi
     Some(condition.because(Cause::of_members(names)))
 }
 
-/// The members to look at, and where the network is slow, in words.
+/// The suspect members, and a phrase for the message that says where the network is slow.
 fn locate<'a>(links: &BTreeSet<[&'a str; 2]>) -> Option<(Vec<&'a str>, String)> {
     let is_in_all = |name: &&str| links.len() > 1 && links.iter().all(|link| link.contains(name));
     if let Some(common) = links.first()?.iter().copied().find(is_in_all) {

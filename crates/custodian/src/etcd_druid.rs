@@ -83,7 +83,8 @@ pub(crate) fn replaced_images(spec: &EtcdSpec) -> Option<Condition> {
     ];
     let fields = fields.into_iter().flatten().collect::<Vec<_>>().join(" and ");
     (!fields.is_empty()).then(|| {
-        let message = format!("Druid's pods run its default in place of etcd-druid's image in {fields}");
+        let message =
+            format!("the pods run Druid's default image instead of the etcd-druid image named in {fields}");
         Condition::new(
             images_as_specified::TYPE,
             ConditionStatus::True,

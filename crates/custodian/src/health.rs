@@ -103,14 +103,15 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
     if !outdated.is_empty() {
         let names = outdated.join(", ");
         not_updated(format!(
-            "{message}; yet to restart for the newest configuration or a revoked access: {names}"
+            "{message}; members that still have to restart to apply the newest configuration or to revoke \
+             access: {names}"
         ))
     } else if updated == wanted {
         with_newest_template(cluster, message)
     } else if state.update_pending {
         let message = format!(
-            "{message}. Only Druid was updated: the pods are replaced in the maintenance window, with the next change \
-             of the spec, or on request"
+            "{message}. The only pending change is an update of Druid: the pods are replaced in the \
+             maintenance window, with the next change of the spec, or on request"
         );
         let reason = all_members_updated::UPDATE_PENDING;
         Condition::new(all_members_updated::TYPE, ConditionStatus::False, reason, message)
@@ -174,15 +175,15 @@ pub fn cluster_id_mismatch(members: &[AssessedMember<'_>]) -> Condition {
         _ if is_joining_one_cluster(members) => condition(
             ConditionStatus::False,
             cluster_id_mismatch::NONE,
-            "no member runs on the data of another cluster".to_owned(),
+            "no running member uses the data of another cluster".to_owned(),
         ),
         _ => {
             let memberships: Vec<_> = members_with_cluster_id(members)
                 .map(|(name, id)| format!("{name} to {id}"))
                 .collect();
             let message = format!(
-                "members belong to different clusters: {}. Clients may read and write either: stop the members of the \
-                 wrong one",
+                "members belong to different clusters: {}. Clients may read from and write to any of these \
+                 clusters: stop the members of the wrong cluster",
                 memberships.join(", ")
             );
             condition(ConditionStatus::True, cluster_id_mismatch::MULTIPLE, message)

@@ -126,7 +126,7 @@ impl<'a> AssessedMember<'a> {
         self.orders().leaves
     }
 
-    /// Whether etcd has yet to restart for the newest configuration, or for a revocation.
+    /// Whether etcd has yet to restart to apply the newest configuration, or to revoke access.
     pub fn is_outdated(&self) -> bool {
         let wanted = self.orders().config_hash;
         let running = self

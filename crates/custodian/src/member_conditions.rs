@@ -19,8 +19,8 @@ pub(crate) fn of_owner(members: &[AssessedMember<'_>], type_: &str) -> Option<Co
     )
 }
 
-/// `HistoryCompacted`: whether any steward compacts the history. `None` if that isn't known, because a member that serves
-/// doesn't tell: it has just started, keeps all history, or leaves the compactions to its etcd.
+/// `HistoryCompacted`: whether any steward compacts the history. `None` if that isn't known, because a serving
+/// member doesn't report the condition: its steward has just started, keeps all history, or lets etcd compact.
 pub(crate) fn history_compacted(members: &[AssessedMember<'_>]) -> Option<Condition> {
     let type_ = history_compacted::TYPE;
     let serving = || members.iter().filter(|member| member.is_ready());

@@ -46,7 +46,7 @@ const GAUGES: [EtcdGauge; 8] = [
     },
     EtcdGauge {
         name: "etcddruid_etcd_backup_covered_timestamp_seconds",
-        help: "Time up to which backups hold everything, in seconds since 1970",
+        help: "Time up to which the backups contain all writes, in seconds since 1970",
         value: |etcd| Some(etcd.status.as_ref()?.last_backup_time.as_ref()?.0.as_second()),
     },
     EtcdGauge {
@@ -120,7 +120,7 @@ impl Collector for StatusCollector {
         encode_conditions(decoded.clone(), &mut encoder)?;
         encode_states(
             "etcddruid_etcd_backup_state",
-            "1 for each Etcd, with what its backups have of its data",
+            "1 for each Etcd; the label state says how much of its data the backups contain",
             decoded
                 .clone()
                 .map(|etcd| (etcd, self.backup_state(etcd).as_str())),
@@ -128,7 +128,7 @@ impl Collector for StatusCollector {
         )?;
         encode_states(
             "etcddruid_etcd_update_state",
-            "1 for each Etcd, with how far the newest change has come on it",
+            "1 for each Etcd; the label state says how far the newest change has been rolled out",
             decoded.clone().map(|etcd| (etcd, UpdateState::of(etcd).as_str())),
             &mut encoder,
         )?;

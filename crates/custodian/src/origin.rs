@@ -82,7 +82,7 @@ pub(crate) fn join_condition(
     cluster.etcd.spec.etcd.bootstrap_with_existing_cluster.as_ref()?;
     Some(if all_serve(cluster, members) {
         let message =
-            "members have started on the data that their volumes had, which may be of another cluster";
+            "the members started with existing data on their volumes, which may belong to another cluster";
         Condition::new(join::TYPE, Unknown, join::HAS_OWN_DATA, message)
     } else {
         let message = format!(
@@ -135,8 +135,9 @@ pub(crate) fn restore_condition(
         (None, None) if has_served => (
             False,
             restore::HAS_OWN_DATA,
-            "spec.restoreFrom wasn't used, because the volumes or spec.backup.store had data: remove the field, or \
-             refresh the clone by creating the Etcd again without its claims, and with a new prefix",
+            "spec.restoreFrom wasn't used, because the volumes or spec.backup.store already contained \
+             data: remove the field, or refresh the clone by creating the Etcd again without its claims, and \
+             with a new prefix",
         ),
         (None, None) => (
             False,

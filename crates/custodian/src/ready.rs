@@ -90,7 +90,7 @@ pub(crate) fn assess(
     if members.iter().filter(|member| may_serve(member)).count() < quorum {
         condition(False, why_no_quorum(cluster, members, previous), message).because(cause)
     } else if !has_endpoint {
-        let message = format!("no pod is ready, so the client Service leads to no member; {message}");
+        let message = format!("no pod is ready, so the client Service has no endpoints; {message}");
         condition(False, ready::NO_ENDPOINTS, message).because(cause)
     } else if serving < quorum {
         condition(Unknown, ready::STALE, message).because(cause)

@@ -55,7 +55,7 @@ fn obstacle<'a>(
     let of_condition = condition.map(|found| (found.reason.as_str(), found.message.as_str()));
     let of_spec = (!is_spec_reconciled).then_some((
         all_members_updated::NOT_ALL_UPDATED,
-        "the newest spec isn't carried out yet",
+        "the newest spec isn't fully applied yet",
     ));
     of_error.or(of_condition).or(of_spec)
 }

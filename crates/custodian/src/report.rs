@@ -233,7 +233,7 @@ fn keep_while_hibernated(
         condition.type_,
         before.map_or(ConditionStatus::Unknown, |before| before.status.clone()),
         shared::NOT_CHECKED,
-        "the Etcd is scaled to zero: the status is the last one before",
+        "the Etcd is scaled to zero: this is the last status from before the hibernation",
     )
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn members_spread(cluster: &ObservedCluster, previous: Option<&Condit
             reason::TYPE,
             ConditionStatus::True,
             reason::SPREAD,
-            "no majority of the members shares a host",
+            "no node runs a majority of the members",
         )
     } else {
         let known = previous.filter(|previous| {

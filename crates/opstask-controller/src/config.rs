@@ -17,7 +17,7 @@ pub struct Config {
 pub struct Images {
     /// The steward's image, for copies and for Etcds that name none.
     pub steward: String,
-    /// Secrets in the namespace of each task with which the kubelet pulls it.
+    /// Secrets in the namespace of each task with which the kubelet pulls the steward's image.
     pub pull_secrets: Vec<LocalObjectReference>,
 }
 

@@ -314,7 +314,7 @@ impl TaskController {
         if clock::now() < expiry {
             return Ok(Action::requeue(until(expiry)));
         }
-        let message = "the time to live is over: the task is deleted with all that it owns".to_owned();
+        let message = "the TTL has expired, so the task is deleted with the objects that it owns".to_owned();
         self.write_status(task, Transition::Cleanup(LastOperationState::InProgress, message))
             .await?;
         children::delete(&self.context.client, task).await?;
@@ -336,8 +336,12 @@ impl TaskController {
             });
         let Some(handler) = handler.filter(|_| lifecycle::has_finalizer(task)) else {
             if !lifecycle::has_cleanup_ended(task) {
-                self.report_cleanup(task, LastOperationState::Completed, "nothing runs for the task")
-                    .await?;
+                self.report_cleanup(
+                    task,
+                    LastOperationState::Completed,
+                    "the task has no running work to stop",
+                )
+                .await?;
             }
             return self.remove_finalizer(task).await.map(drop);
         };
@@ -357,12 +361,8 @@ impl TaskController {
             self.report_cleanup(task, LastOperationState::Failed, &error.message)
                 .await?;
         } else {
-            self.report_cleanup(
-                task,
-                LastOperationState::Completed,
-                "what ran for the task is stopped",
-            )
-            .await?;
+            self.report_cleanup(task, LastOperationState::Completed, "the task's work was stopped")
+                .await?;
         }
         if self.remove_finalizer(task).await? && !lifecycle::is_finished(task) {
             self.metrics.task_finished(task, clock::now());
@@ -439,9 +439,9 @@ fn failure(handler: &dyn Handler, mut progress: TaskProgress, mut error: TaskErr
 }
 
 fn timed_out(timeout: Duration, last_error: Option<TaskError>) -> TaskError {
-    let last = last_error.map(|error| format!("; last: {error}"));
+    let last = last_error.map(|error| format!("; last error: {error}"));
     TaskError::timed_out(format!(
-        "not done within {} seconds{}",
+        "the task didn't finish within {} s{}",
         timeout.as_secs(),
         last.unwrap_or_default()
     ))

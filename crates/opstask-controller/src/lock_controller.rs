@@ -75,7 +75,7 @@ impl Reconciler for LockController {
         }
         set_recovery(client, &etcd, None).await?;
         let note = format!(
-            "task {} doesn't run any more, so its recovery is aborted",
+            "task {} is no longer running, so its recovery is aborted and the Etcd is unlocked",
             recovery.task
         );
         events.warning(&*etcd, "Unlock", "RecoveryAbandoned", note).await;

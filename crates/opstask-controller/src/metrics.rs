@@ -61,7 +61,7 @@ impl TaskMetrics {
             ),
             durations: registry.add(
                 "etcddruid_operator_task_duration_seconds",
-                "From the begin of a task's work to its end; 0 for rejected tasks",
+                "From the start of a task's work to its end; 0 for rejected tasks",
                 Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS)),
             ),
         }

@@ -113,10 +113,10 @@ pub(crate) fn condition_true(etcd: &Etcd, type_: &str, reason: &str) -> Result<(
     let message = match etcd.condition(type_) {
         Some(found) if found.is_true() => return Ok(()),
         Some(found) => format!(
-            "condition {type_} of Etcd {name} is {}, it must be True ({}: {})",
+            "condition {type_} of Etcd {name} is {}, but it must be True ({}: {})",
             found.status, found.reason, found.message
         ),
-        None => format!("Etcd {name} has no condition {type_} yet, it must be True"),
+        None => format!("Etcd {name} has no condition {type_} yet, but it must be True"),
     };
     Err(TaskError::permanent(NOT_READY_CODE, reason, message))
 }
@@ -126,8 +126,8 @@ pub(crate) const FORMATION_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Whether a task should wait for its cluster to form, instead of being rejected.
 ///
-/// A manifest may have an Etcd and a task for it, and the Etcd can't be ready when the task is first seen. Such a task
-/// waits if the Etcd's readiness is all that it lacks, for at most `FORMATION_TIMEOUT`.
+/// A YAML manifest may contain an Etcd and a task for it, and the Etcd can't be ready when the task is first seen.
+/// Such a task waits if the Etcd's readiness is all that it lacks, for at most `FORMATION_TIMEOUT`.
 pub(crate) fn awaits_new_cluster(context: &TaskContext, unmet: &[TaskError], now: Timestamp) -> bool {
     const MAX_CREATION_GAP: SignedDuration = SignedDuration::from_secs(10);
     const FORMATION_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
@@ -141,8 +141,8 @@ pub(crate) fn awaits_new_cluster(context: &TaskContext, unmet: &[TaskError], now
         && unmet.iter().all(|error| error.code == NOT_READY_CODE)
 }
 
-/// Fails unless the members have stewards that can do the work of a task. They have none while etcd-druid runs the
-/// cluster.
+/// Fails unless the members have stewards that can do the work of a task. There are no stewards while
+/// etcd-druid runs the cluster.
 pub(crate) fn has_supported_stewards(etcd: &Etcd) -> Result<(), TaskError> {
     if etcd.is_of_etcd_druid() {
         let message = format!(
@@ -176,7 +176,7 @@ pub(crate) fn stewards_understand(
     )
 }
 
-/// Fails if a steward lacks a capability. `lack` continues "the steward can't".
+/// Fails if a steward lacks a capability. `lack` completes the message "the steward can't ...".
 pub(crate) fn stewards_have(
     members: &[Arc<EtcdMember>],
     capability: &str,
@@ -199,7 +199,7 @@ pub(crate) fn unlocked(etcd: &Etcd) -> Result<(), TaskError> {
         return Ok(());
     };
     let message = format!(
-        "task {} recovers the cluster: create this one again when that has ended",
+        "task {} is recovering or rewinding the cluster: create this task again afterwards",
         recovery.task
     );
     Err(TaskError::permanent(

@@ -97,7 +97,7 @@ impl Reconciler for ProofScheduler {
     }
 }
 
-/// When the Etcd's next proof starts. `None` if it gets none in its current state.
+/// When the Etcd's next proof starts. `None` if no proof is scheduled in the Etcd's current state.
 fn next_start(etcd: &Etcd, last: Option<&EtcdOpsTask>, now: Timestamp) -> Option<Timestamp> {
     let lacks_stewards = etcd.is_of_etcd_druid() || etcd.outdated_steward().is_some();
     if etcd.metadata.deletion_timestamp.is_some() || lacks_stewards || etcd.recovery().is_some() {
@@ -144,7 +144,7 @@ fn task(etcd: &Etcd) -> EtcdOpsTask {
     task
 }
 
-/// Keeps what a reconcile reads.
+/// Removes the fields that a reconcile doesn't read, to save memory in the cache.
 fn trim(etcd: &mut Etcd) {
     (etcd.metadata.annotations, etcd.metadata.labels) = (None, None);
     let has_proofs = etcd.proof_schedule().is_some() || backup_proof(etcd).is_some();

@@ -155,7 +155,7 @@ impl TaskProgress {
             return Err(error);
         }
         if let Some(step) = self.steps.last_mut() {
-            step.message = Some(format!("another member tries after: {error}"));
+            step.message = Some(format!("trying another member after an error: {error}"));
         }
         Ok(Execution::Waiting(Duration::ZERO))
     }

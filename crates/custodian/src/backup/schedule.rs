@@ -22,8 +22,8 @@ use jiff::Timestamp;
 use super::reported::ReportedBackups;
 use crate::member::saturating_add;
 
-const FOREIGN_LEADER_ADVICE: &str =
-    "Only the leader takes backups, and it is no member of this Etcd: change that with `etcdctl move-leader`";
+const FOREIGN_LEADER_ADVICE: &str = "Only the leader takes backups, and the leader isn't a member of this Etcd: \
+     transfer the leadership with `etcdctl move-leader`";
 
 #[derive(Debug, thiserror::Error)]
 enum SpecError {
@@ -163,7 +163,8 @@ fn assess_schedule(
         );
     }
     if let Some(deadline) = pending_deadline(schedule, previous, now).filter(|deadline| now < *deadline) {
-        let message = format!("nothing newer is stored yet, it is due by {deadline:.0}; {stored}");
+        let message =
+            format!("no newer snapshot is stored yet; the next one is due by {deadline:.0}; {stored}");
         return pending(reported, message, deadline);
     }
     let cause = if now >= full_overdue_at {
@@ -270,15 +271,18 @@ fn describe_stored(reported: &ReportedBackups<'_>, schedule: &BackupSchedule) ->
         return "no full snapshot is stored".to_owned();
     };
     let delta = match reported.delta {
-        Some((time, delta)) => format!(", newest delta {} of {time:.0}", delta.name),
+        Some((time, delta)) => format!(", newest delta {} taken at {time:.0}", delta.name),
         None if schedule.delta_period.is_some() => ", no delta since".to_owned(),
         None => String::new(),
     };
     let next = schedule
         .full
         .next_after(full_time)
-        .map_or_else(String::new, |due| format!("; next full due at {due:.0}"));
-    format!("newest full {} of {full_time:.0}{delta}{next}", full.name)
+        .map_or_else(String::new, |due| format!("; next full snapshot due at {due:.0}"));
+    format!(
+        "newest full snapshot {} taken at {full_time:.0}{delta}{next}",
+        full.name
+    )
 }
 
 fn condition(status: ConditionStatus, reason: &str, message: impl Into<String>) -> Condition {

@@ -220,7 +220,9 @@ fn ended(
 ) -> AutomaticDefragmentation {
     let state = task.and_then(lifecycle::state);
     let outcome = task.and_then(|task| find_condition(&task.status.as_ref()?.conditions, SUCCEEDED));
-    let message = outcome.map_or("the task was deleted before its end", |outcome| &outcome.message);
+    let message = outcome.map_or("the task was deleted before it finished", |outcome| {
+        &outcome.message
+    });
     let has_failed = state.is_some_and(|state| *state != TaskState::Succeeded);
     record.failures = has_failed.then(|| record.failures.unwrap_or(0).saturating_add(1));
     record.state = Some(state.cloned().unwrap_or(TaskState::Failed));

@@ -206,13 +206,13 @@ fn done(copied: Copied, progress: &mut TaskProgress) -> Execution {
         end_revision: copied.last_revision,
         final_snapshot: Some(copied.has_final),
     });
-    progress.message = format!("{} copied, {} were there", copied.copied, copied.present);
+    progress.message = format!("{} copied, {} already present", copied.copied, copied.present);
     Execution::Done(match copied.last_revision {
         Some(revision) => format!(
-            "the target has the snapshots up to revision {revision}: {}",
+            "the target store contains the snapshots up to revision {revision}: {}",
             progress.message
         ),
-        None => "nothing was copied: the source has no backups that the task selects".to_owned(),
+        None => "nothing was copied: no backups in the source store match the task's selection".to_owned(),
     })
 }
 

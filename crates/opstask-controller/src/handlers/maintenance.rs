@@ -246,7 +246,8 @@ fn not_corrupt(etcd: &Etcd) -> Result<(), TaskError> {
     match etcd.condition(no_alarms::TYPE) {
         Some(alarms) if alarms.reason == no_alarms::CORRUPT => {
             let message = format!(
-                "nothing is rewritten while it isn't known whose data is right: {}",
+                "maintenance is refused while etcd reports corrupt data, because it isn't known which \
+                 member's data is correct: {}",
                 alarms.message
             );
             Err(TaskError::permanent(ERROR_CODE, "AlarmCorrupt", message))
@@ -258,7 +259,8 @@ fn not_corrupt(etcd: &Etcd) -> Result<(), TaskError> {
 /// Fails if the task would defragment the only member, unless it accepts that outage with `force`.
 fn no_outage(etcd: &Etcd, config: &OnDemandMaintenanceConfig) -> Result<(), TaskError> {
     if preconditions::has_one_member(etcd) && config.defragments() && config.force != Some(true) {
-        let message = "the only member doesn't serve while it is defragmented: set force to accept that";
+        let message = "the cluster is unavailable while its only member is defragmented: set force to \
+             accept this outage";
         return Err(TaskError::permanent(
             ERROR_CODE,
             "OutageNotAccepted",

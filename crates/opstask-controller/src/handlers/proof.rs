@@ -150,7 +150,7 @@ impl VerifyBackups {
     ) -> Result<Execution, TaskError> {
         if etcd.spec.replicas == 0 {
             result(progress).hibernated = Some(true);
-            return Ok(skip_comparison("it hibernates", progress));
+            return Ok(skip_comparison("the Etcd hibernates", progress));
         }
         let (steward, running) =
             if let Ok(Some(found)) = work::operation::find(&*self.stewards, etcd, progress).await {
@@ -180,8 +180,8 @@ impl VerifyBackups {
                 }
                 ControlFlow::Continue(Some(operation::Result::HashKeyspace(hash))) => {
                     let message = format!(
-                        "{} has {} keys at revision {}",
-                        steward.pod, hash.keys, hash.revision
+                        "hashed the data of {} at revision {} (keys: {})",
+                        steward.pod, hash.revision, hash.keys
                     );
                     result(progress).cluster = Some(KeyspaceHash {
                         revision: hash.revision,
@@ -190,7 +190,9 @@ impl VerifyBackups {
                     });
                     progress.complete(message)
                 }
-                ControlFlow::Continue(_) => skip_comparison("its steward has returned no hash", progress),
+                ControlFlow::Continue(_) => {
+                    skip_comparison("the member's steward returned no hash", progress)
+                }
             },
         )
     }
@@ -216,7 +218,9 @@ impl VerifyBackups {
             work::operation::take_snapshot(&*self.stewards, etcd, &stewards, &request, progress).await?;
         Ok(match taken {
             ControlFlow::Break(running) => running,
-            ControlFlow::Continue(_) => progress.complete("the hashed revision is stored".to_owned()),
+            ControlFlow::Continue(_) => {
+                progress.complete("the backups contain the hashed revision".to_owned())
+            }
         })
     }
 
@@ -236,7 +240,10 @@ impl VerifyBackups {
         match self.jobs.run(&context.task, job, "restoring", progress).await {
             Ok(ControlFlow::Break(running)) => Ok(running),
             Ok(ControlFlow::Continue(Some(JobReport::Restored(report)))) => {
-                let message = format!("etcd serves {} keys at revision {}", report.keys, report.revision);
+                let message = format!(
+                    "the restored etcd serves revision {} (keys: {})",
+                    report.revision, report.keys
+                );
                 let result = result(progress);
                 result.restore_seconds = report.seconds.try_into().ok();
                 result.restored = Some(KeyspaceHash {
@@ -247,7 +254,7 @@ impl VerifyBackups {
                 Ok(progress.complete(message))
             }
             Ok(ControlFlow::Continue(_)) => {
-                let message = "the Job's pod is gone, and its result with it: create the task again";
+                let message = "the Job's pod was deleted before its result was read: create the task again";
                 Err(TaskError::permanent(
                     ERROR_CODE,
                     condition::EXECUTION_FAILED,
@@ -289,8 +296,9 @@ impl VerifyBackups {
                 .find(|container| container.name == "etcd")
         });
         container.and_then(|container| container.image).ok_or_else(|| {
-            let message =
-                format!("the Etcd has no StatefulSet {name} that names etcd's image: see its lastErrors");
+            let message = format!(
+                "the etcd image can't be read from StatefulSet {name}: see status.lastErrors of the Etcd"
+            );
             TaskError::permanent(ERROR_CODE, condition::EXECUTION_FAILED, message)
         })
     }
@@ -344,7 +352,8 @@ fn check_same_folder(context: &TaskContext, etcd: &Etcd) -> Result<(), TaskError
         .any(|time| started.duration_since(time.0) < STATUS_LAG);
     if is_local && etcd.intended_members().len() > 1 && has_new_leader {
         return Err(disturbed(
-            "the Local store of the Job's node looks damaged, but the leader has just changed",
+            "the Local store on the Job's node looks damaged, but the leader has just changed, so the \
+             newest backups may be on another node",
         ));
     }
     Ok(())

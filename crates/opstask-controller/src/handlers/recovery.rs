@@ -183,10 +183,10 @@ impl Handler for QuorumLossRecovery {
 
     fn recovery_hint(&self, progress: &TaskProgress) -> Option<&'static str> {
         Some(if progress.has_completed(RESTORE) {
-            "The recovered cluster serves: the other members join it, and its backups begin, by themselves"
+            "The recovered cluster serves clients. The other members join it and its backups start automatically"
         } else if progress.has_completed(STOP) {
-            "No data was deleted. If the new cluster was complete, the members join it; otherwise they start on what they \
-             had, and another task can try again"
+            "No data was deleted. If the new cluster was complete, the members join it; otherwise they \
+             restart with their previous data, and another task can try again"
         } else {
             "No data was changed: to try again, create another task"
         })
@@ -208,7 +208,7 @@ impl QuorumLossRecovery {
             return Ok(progress.complete(progress.message.clone()));
         }
         if let Some(other) = etcd.recovery() {
-            progress.message = format!("waits for the lock of task {} to be removed", other.task);
+            progress.message = format!("waiting for task {} to unlock the Etcd", other.task);
             return Ok(WAIT_FOR_MEMBERS);
         }
         let members = survey::sources(&*self.stewards, etcd, &task.uid().unwrap_or_default(), progress).await;
@@ -238,7 +238,7 @@ impl QuorumLossRecovery {
         if surviving_data.is_checking(config.source.as_ref())
             || (is_early && (sees_nothing || members.iter().any(Member::is_starting)))
         {
-            "the members check what is left".clone_into(&mut progress.message);
+            "the members are checking which data can be recovered".clone_into(&mut progress.message);
             return Ok(WAIT_FOR_MEMBERS);
         }
         if config.source.is_some() {
@@ -339,7 +339,7 @@ fn config(task: &EtcdOpsTask) -> Result<&QuorumLossRecoveryConfig, TaskError> {
 fn not_ready(etcd: &Etcd) -> Result<(), TaskError> {
     if etcd.condition(ready::TYPE).is_some_and(Condition::is_true) {
         let message = format!(
-            "Etcd {} has a quorum: members that are lost rejoin it by themselves",
+            "Etcd {} has a quorum: no recovery is needed, because lost members rejoin automatically",
             etcd.name_any()
         );
         return Err(TaskError::permanent(ERROR_CODE, QUORUM_NOT_LOST, message));
@@ -382,7 +382,7 @@ fn summarize(options: &[RecoveryOption]) -> String {
         .iter()
         .map(|option| match (option.member.as_deref(), option.revision) {
             (name, Some(revision)) => format!("{} at revision {revision}", name.unwrap_or("backup")),
-            (Some(name), None) => format!("{name} not on offer"),
+            (Some(name), None) => format!("{name} not available as a source"),
             (None, None) => "no backup".to_owned(),
         });
     sources.collect::<Vec<_>>().join(", ")

@@ -113,9 +113,9 @@ impl Handler for RestoreKeys {
 
     fn recovery_hint(&self, progress: &TaskProgress) -> Option<&'static str> {
         let result = progress.result.restore_keys.as_ref()?;
-        result
-            .undo_revision
-            .map(|_| "Keys that were written already stay, and a new preview shows what is left")
+        result.undo_revision.map(
+            |_| "Keys that were already written stay in the cluster. A new preview shows the remaining keys",
+        )
     }
 }
 
@@ -206,7 +206,7 @@ impl RestoreKeys {
         let (summary, has_changes) = (summary(result, config), result.changed.count > 0);
         progress.message.clone_from(&summary);
         if config.exact == Some(true) && config.consent.is_some() && has_changes {
-            let message = format!("{summary}. So the prefix isn't what it was");
+            let message = format!("{summary}. The prefix therefore doesn't exactly match the backup");
             return Err(TaskError::permanent(ERROR_CODE, "NewerDataFound", message));
         }
         progress.complete(summary.clone());
@@ -214,8 +214,8 @@ impl RestoreKeys {
             summary
         } else {
             format!(
-                "{summary}. Nothing was changed: to write them, create a task with status.result.restoreKeys.preview as its \
-                 consent"
+                "{summary}. Nothing was changed: to apply these changes, create another task, and copy \
+                 status.result.restoreKeys.preview into its field consent"
             )
         }))
     }
@@ -271,7 +271,7 @@ fn request(task: &EtcdOpsTask, config: &RestoreKeysConfig, undo_revision: Option
     }
 }
 
-/// Adds a steward's report to the result so far, without the names of keys: everybody with the role `view` reads it.
+/// Adds a steward's report to the result so far, without key names, because the role `view` can read the result.
 fn with_report(saved: RestoreKeysResult, report: proto::RestoreKeysResult) -> RestoreKeysResult {
     let group = |group: Option<proto::KeyGroup>| KeyGroup {
         count: group.unwrap_or_default().count,
@@ -297,11 +297,11 @@ fn with_report(saved: RestoreKeysResult, report: proto::RestoreKeysResult) -> Re
     }
 }
 
-/// The result in a sentence.
+/// Summarizes the result in one sentence.
 fn summary(result: &RestoreKeysResult, config: &RestoreKeysConfig) -> String {
     let has_written = config.consent.is_some();
     let left = [
-        (&result.identical, "with that value already"),
+        (&result.identical, "already identical"),
         (&result.different, "with another value"),
         (&result.leased, "with a lease"),
         (&result.changed, "changed after the preview"),
@@ -316,7 +316,7 @@ fn summary(result: &RestoreKeysResult, config: &RestoreKeysConfig) -> String {
         count => format!(", and {} {count}", if has_written { "deleted" } else { "delete" }),
     };
     let origin = match &result.preview {
-        Some(preview) if !config.is_undelete() => format!("of revision {}", preview.source_revision),
+        Some(preview) if !config.is_undelete() => format!("from revision {}", preview.source_revision),
         _ => "from before the deletion".to_owned(),
     };
     let noun = match result.written() {
@@ -325,7 +325,7 @@ fn summary(result: &RestoreKeysResult, config: &RestoreKeysConfig) -> String {
     };
     let problems = match result.problems.count {
         0 => String::new(),
-        count => format!("; {count} can't come back as before"),
+        count => format!("; {count} can't be restored to the previous state"),
     };
     format!(
         "{} {} {noun} {origin}{deleted}{problems}{}{}",
@@ -352,7 +352,7 @@ mod tests {
         let config = json!({"prefix": "/", "at": {"revision": 5}, "consent": result["preview"]});
         assert_eq!(
             summary(&from_value(result).unwrap(), &from_value(config).unwrap()),
-            "wrote 3 keys of revision 5; left alone: 4 with a lease, 1 changed after the preview"
+            "wrote 3 keys from revision 5; left alone: 4 with a lease, 1 changed after the preview"
         );
     }
 

@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! - No member stops before one of them has restored the state on trial, and has shown that it can write to the store.
+//! - No member stops before one of them has completed a test restore, and has shown that it can write to the store.
 //!   Only members that have shown this save or restore. Otherwise clients would wait for work that can't succeed.
 //! - The consent is checked before the members are ordered to stop, and again when they have stopped, because clients
 //!   can write until then.
@@ -135,11 +135,12 @@ impl Handler for Rewind {
 
     fn recovery_hint(&self, progress: &TaskProgress) -> Option<&'static str> {
         Some(if progress.has_completed(RESTORE) {
-            "The earlier state was restored. Unless its volumes are lost, the other members join, and the backups begin, \
-             by themselves"
+            "The earlier state was restored. Unless the new cluster's volumes are lost, the other members \
+             join it and its backups start automatically"
         } else if progress.has_completed(SAVE) {
-            "The members start on what they had, unless the new cluster was complete: then status.clusterID of the Etcd \
-             changes. The snapshot of the step Save has every write"
+            "The members restart with their previous data, unless the new cluster was already complete, in \
+             which case status.clusterID of the Etcd changes. The snapshot of the step Save contains every \
+             write"
         } else {
             "No data was changed"
         })
@@ -186,7 +187,8 @@ impl Run<'_> {
         }
         if self.config.consent.is_none() {
             return Ok(Execution::Done(format!(
-                "{}. Nothing was changed: to go back, create a task with status.result.rewind.loss as its consent",
+                "{}. Nothing was changed: to rewind, create another task, and copy \
+                 status.result.rewind.loss into its field consent",
                 progress
                     .steps
                     .last()
@@ -232,7 +234,7 @@ impl Run<'_> {
             .loss
             .as_ref()
             .map_or(0, |loss| loss.after_revision);
-        progress.message = format!("went back to revision {revision}");
+        progress.message = format!("rewound to revision {revision}");
         let undo = result(progress).undo_snapshot.clone().unwrap_or_default();
         Execution::Done(format!(
             "{}. To undo that, rewind to snapshot {undo}",
@@ -270,9 +272,10 @@ impl Run<'_> {
         }
         progress.message = match lock.phase {
             RecoveryPhase::Resuming => {
-                "no member can save the last writes yet, so all start once more".to_owned()
+                "no member can save the last writes yet, so all members are started and then stopped again"
+                    .to_owned()
             }
-            _ => "the members stop".to_owned(),
+            _ => "waiting for the members to stop".to_owned(),
         };
         if let Some(step) = progress.steps.last_mut() {
             step.message = Some(describe(&members));
@@ -335,7 +338,7 @@ impl Run<'_> {
         };
         let (id, revision) = (&cluster.cluster_id, cluster.data_revision);
         result(progress).cluster_id = Some(id.clone());
-        let message = format!("cluster {id} has the data up to revision {revision}");
+        let message = format!("the new cluster {id} contains the data up to revision {revision}");
         Ok(progress.complete(message))
     }
 

@@ -124,7 +124,8 @@ impl OnDemandSnapshot {
             Ok(operation) => Ok(Some((steward, operation))),
             Err(error) if self.is_overdue(task) => Err(if is_not_found(&error) {
                 TaskError::timed_out(format!(
-                    "{}: the steward doesn't know the snapshot's operation any more; the snapshot may be stored",
+                    "{}: the steward no longer knows the snapshot's operation; check the store, because \
+                     the snapshot may be stored anyway",
                     steward.pod
                 ))
             } else {

@@ -1,5 +1,5 @@
-//! Decides whether a task with `spec.intentGeneration` may run, or has run before. A task that gives up data has one
-//! by default.
+//! Decides whether a task with `spec.intentGeneration` may run, or has run before. Tasks that discard data have an
+//! intent generation by default.
 //!
 //! Of the tasks with one name and one Etcd, only the first with each new highest generation gets a turn. So a GitOps
 //! tool can create a task again without running it again.
@@ -59,8 +59,10 @@ pub(crate) async fn take_turn(
     let entries: Vec<Entry> = match serde_json::from_str(text.as_deref().unwrap_or("[]")) {
         Ok(entries) => entries,
         Err(error) => {
-            let message =
-                format!("the task may have run before: correct or delete ConfigMap {CONFIG_MAP}: {error}");
+            let message = format!(
+                "the task may have run before, but the record of earlier tasks is invalid: correct \
+                 or delete ConfigMap {CONFIG_MAP}: {error}"
+            );
             return Ok(Some(already_run(message)));
         }
     };
@@ -74,8 +76,8 @@ pub(crate) async fn take_turn(
     }
     Ok((holder != own).then(|| {
         already_run(format!(
-            "a task of this name has had its turn with generation {}: to run it again, give it another name, or a higher \
-             spec.intentGeneration",
+            "a task with this name was already run or rejected with intent generation {}: to run the task \
+             again, give it another name or a higher spec.intentGeneration",
             holder.intent.generation
         ))
     }))

@@ -34,7 +34,7 @@ pub(crate) async fn write_status(
 }
 
 pub(crate) async fn publish_start(context: &Context, task: &EtcdOpsTask) {
-    let note = "all preconditions are met, the work begins";
+    let note = "all preconditions are met, so the task has started";
     context.events.normal(task, "Admit", "TaskStarted", note).await;
 }
 
@@ -88,9 +88,9 @@ pub(crate) async fn publish_cancelled(
     etcd: Option<&Etcd>,
     recovery_hint: Option<&str>,
 ) {
-    let recovery_hint = recovery_hint.unwrap_or("What ran for it was stopped");
+    let recovery_hint = recovery_hint.unwrap_or("Its work was stopped");
     let note = format!(
-        "task {} was deleted before its end. {recovery_hint}",
+        "task {} was deleted before it finished. {recovery_hint}",
         task.name_any()
     );
     if let Some(etcd) = etcd {
@@ -106,7 +106,7 @@ pub(crate) async fn publish_cancelled(
 }
 
 pub(crate) async fn publish_not_cancelled(context: &Context, task: &EtcdOpsTask, error: &TaskError) {
-    let note = format!("what ran for the task couldn't be stopped: {error}");
+    let note = format!("the task's work couldn't be stopped: {error}");
     context
         .events
         .warning(task, "Cleanup", "TaskNotStopped", note)

@@ -114,7 +114,7 @@ impl NextStatus {
         // A waiting task has the condition `Progressing` only if it couldn't be decoded before.
         let conditions = &mut self.status.conditions;
         conditions.retain(|old| old.type_ != condition::PROGRESSING);
-        let message = format!("waits for task {blocked_by} to end");
+        let message = format!("waiting for task {blocked_by} to finish");
         self.set_condition(
             condition::ADMITTED,
             ConditionStatus::Unknown,
@@ -155,10 +155,10 @@ impl NextStatus {
         let (reason, message) = match error {
             Some(error) => (
                 error.reason.clone(),
-                format!("tried again after: {}", error.message),
+                format!("retrying after an error: {}", error.message),
             ),
-            None if progress.message.is_empty() => (condition::RUNNING.to_owned(), "begun".to_owned()),
-            None => (condition::RUNNING.to_owned(), "under way".to_owned()),
+            None if progress.message.is_empty() => (condition::RUNNING.to_owned(), "started".to_owned()),
+            None => (condition::RUNNING.to_owned(), "running".to_owned()),
         };
         self.set_progress(progress);
         if let Some(error) = error {
@@ -184,7 +184,7 @@ impl NextStatus {
     }
 
     fn fail(&mut self, progress: TaskProgress, error: &TaskError) {
-        // The final error takes the place of the last attempt's, to which it only adds advice.
+        // The final error replaces the last attempt's error, because it is the same error with advice added.
         let attempt = find_condition(&self.status.conditions, condition::PROGRESSING);
         if attempt.is_some_and(|attempt| attempt.reason == error.reason) {
             self.status.last_errors.pop();

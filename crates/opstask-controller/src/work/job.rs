@@ -74,7 +74,7 @@ impl TaskJobs {
         progress: &mut TaskProgress,
     ) -> Result<JobFlow, TaskError> {
         let name = job_name(task);
-        progress.message = format!("Job {name} waits for a pod");
+        progress.message = format!("waiting for a pod of Job {name}");
         let Some(job) = self.own_job(task).await? else {
             let wait = Box::pin(self.start(task, wanted.await?, progress)).await?;
             return Ok(ControlFlow::Break(Execution::Waiting(wait)));
@@ -126,11 +126,14 @@ impl TaskJobs {
                 Ok(STARTUP_TIME)
             }
             Start::Queued => {
-                progress.message = format!("waits for one of {MAX_RUNNING_JOBS} Jobs of other tasks");
+                progress.message =
+                    format!("waiting for one of {MAX_RUNNING_JOBS} Jobs of other tasks to finish");
                 Ok(QUEUE_POLL_INTERVAL)
             }
             Start::NameTaken => {
-                let message = format!("Job {name} belongs to something else: waiting until it is deleted");
+                let message = format!(
+                    "Job {name} already exists and doesn't belong to this task: waiting until the Job is deleted"
+                );
                 Err(TaskError::transient(ERROR_CODE, "JobExists", message))
             }
         }
@@ -188,5 +191,5 @@ impl From<JobError> for TaskError {
 /// The end of a task whose Job has left no report.
 pub(crate) fn done_without_report(progress: &mut TaskProgress) -> Execution {
     "done".clone_into(&mut progress.message);
-    Execution::Done("the Job has succeeded; its pod, which had the details, is gone".to_owned())
+    Execution::Done("the Job has succeeded, but its report is unavailable because its pod is gone".to_owned())
 }

@@ -155,7 +155,7 @@ fn percent(progress: &proto::Progress) -> Option<i64> {
 
 fn progress_message(progress: Option<&proto::Progress>) -> String {
     match progress {
-        None => "begun".to_owned(),
+        None => "started".to_owned(),
         Some(progress) if progress.total > 0 && progress.unit == "members" => format!(
             "{}/{} members: {}",
             progress.done, progress.total, progress.message

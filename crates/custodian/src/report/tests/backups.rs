@@ -9,7 +9,11 @@ fn backups_are_ready_with_a_full_snapshot() {
     let status = with_backup(TestCluster::new(1)).status();
     assert_condition(&status, backup_ready::TYPE, ("True", "BackupSucceeded"));
     let condition = find_condition(&status.conditions, backup_ready::TYPE).unwrap();
-    for part in ["v2/Full-1", "v2/Incr-2", "next full due at 2026-05-04T11:00:00Z"] {
+    for part in [
+        "v2/Full-1",
+        "v2/Incr-2",
+        "next full snapshot due at 2026-05-04T11:00:00Z",
+    ] {
         assert!(condition.message.contains(part), "{}", condition.message);
     }
     assert_eq!(status.last_backup_time.map(|time| time.0), Some(in_secs(-30)));
@@ -24,7 +28,7 @@ fn full_snapshots_are_expected_at_the_etcds_own_minute() {
         .unwrap()
         .message;
     assert!(
-        message.contains("next full due at 2026-05-04T10:47:00Z"),
+        message.contains("next full snapshot due at 2026-05-04T10:47:00Z"),
         "{message}"
     );
 }
@@ -167,7 +171,7 @@ fn the_backup_owner_reports_why_backups_fail() {
     assert!(
         condition
             .message
-            .starts_with("no such bucket; newest full v2/Full-1")
+            .starts_with("no such bucket; newest full snapshot v2/Full-1")
     );
     assert_eq!(works.events(&fails), [event::BACKUP_FAILED]);
     assert_eq!(fails.events(&works), [event::BACKUP_RECOVERED]);

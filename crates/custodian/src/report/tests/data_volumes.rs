@@ -21,7 +21,11 @@ fn each_fault_of_a_volume_has_its_reason() {
     let grown = healthy.clone().set(1, REQUEST, json!("20Gi"));
     for (cluster, expected, message) in [
         (healthy.clone(), ("True", "VolumesBound"), ""),
-        (grown.clone(), ("True", "VolumesResizing"), "16Gi of 20Gi"),
+        (
+            grown.clone(),
+            ("True", "VolumesResizing"),
+            "16Gi of the requested 20Gi",
+        ),
         (
             grown.set(1, "/claim/status/conditions", resize_error()),
             ("False", "VolumeResizeFailed"),
@@ -59,7 +63,7 @@ fn each_fault_of_a_volume_has_its_reason() {
                     json!({annotation::LEAVES_CLUSTER: ""}),
                 ),
             ("True", "VolumesDifferFromSpec"),
-            "gets a new volume",
+            "volume is being replaced",
         ),
         (
             healthy.clone().set(1, "/etcdMember/status/conditions", wrong),

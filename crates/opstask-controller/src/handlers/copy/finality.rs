@@ -30,8 +30,8 @@ pub(super) fn confirm(config: &EtcdCopyBackupsConfig, etcds: &[Etcd]) -> Result<
         return Ok(false);
     }
     let message = format!(
-        "the copied final snapshot may be outdated, because Etcd {} runs and its condition BackupReady isn't True: \
-         hibernate it, and copy again",
+        "the copied final snapshot may be outdated, because Etcd {} is still running and its condition \
+         BackupReady isn't True: hibernate the Etcd, and copy again",
         etcd.name_any()
     );
     Err(TaskError::permanent(ERROR_CODE, "NoFinalSnapshot", message))

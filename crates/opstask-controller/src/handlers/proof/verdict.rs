@@ -31,20 +31,21 @@ pub(super) fn judge(result: &VerifyBackupsResult) -> (ProofVerdict, Result<Strin
     let cause = result
         .not_compared
         .as_deref()
-        .unwrap_or("it gave no hash of that revision");
+        .unwrap_or("the cluster returned no hash for the restored revision");
     let (verdict, message) = match hashes.filter(|(cluster, restored)| cluster.revision == restored.revision)
     {
         Some((cluster, restored)) if cluster == restored => (
             ProofVerdict::Proven,
             format!(
-                "restorable in {seconds} s: the {} keys at revision {} have the cluster's hash",
-                cluster.keys, cluster.revision
+                "restorable in {seconds} s: the restored data matches the cluster at revision {} (keys: {})",
+                cluster.revision, cluster.keys
             ),
         ),
         Some((cluster, restored)) => (
             ProofVerdict::Mismatch,
             format!(
-                "at revision {}, the {} restored keys have another hash than the cluster's {}. {REMEDY}",
+                "at revision {}, the hash of the restored data (keys: {}) differs from the cluster's \
+                 (keys: {}). {REMEDY}",
                 cluster.revision, restored.keys, cluster.keys
             ),
         ),

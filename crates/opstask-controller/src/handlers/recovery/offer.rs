@@ -40,7 +40,7 @@ pub(crate) fn checked_plan(check: &SourceCheck) -> Option<RestorePlan> {
 }
 
 impl<'a> Offer<'a> {
-    /// The offer of a survivor's database.
+    /// A survivor's database as a recovery source.
     pub(crate) fn of_database(member: &'a Member) -> Result<Self, TaskError> {
         let name = format!("the database of {}", member.name);
         Self::checked(
@@ -51,7 +51,7 @@ impl<'a> Offer<'a> {
         )
     }
 
-    /// The offer of the newest chain in the store.
+    /// The newest chain in the store as a recovery source.
     pub(crate) fn of_backups(members: &'a [Member]) -> Result<Self, TaskError> {
         let reader = reader_of_backups(members).and_then(|member| Some((member, member.chain()?)));
         let (member, (full, _)) = reader.ok_or_else(|| no_backups(members))?;
@@ -74,7 +74,7 @@ impl<'a> Offer<'a> {
             TaskError::transient(
                 ERROR_CODE,
                 SOURCE_UNCHECKED,
-                format!("{name} isn't checked: {why:.1000}"),
+                format!("{name} hasn't been checked: {why:.1000}"),
             )
         };
         let check = check
@@ -108,7 +108,7 @@ impl<'a> Offer<'a> {
             check,
             gap: (!damage.is_empty()).then(|| {
                 format!(
-                    "{damage:.1000}. To restore it all the same, set minRevision to {}",
+                    "{damage:.1000}. To restore the undamaged part, set minRevision to {}",
                     check.revision
                 )
             }),

@@ -42,7 +42,7 @@ pub(crate) fn wait_for_restore(
     if let Some(cluster) = state.recovered {
         let (id, revision, keys) = (cluster.cluster_id, cluster.data_revision, cluster.keys);
         let message =
-            format!("{name} has made cluster {id} of the data up to revision {revision}, with {keys} keys");
+            format!("{name} created cluster {id} from the data up to revision {revision} (keys: {keys})");
         let result = progress.result.quorum_loss_recovery.get_or_insert_default();
         (result.cluster_id, result.revision, result.keys) = (Some(id), Some(revision), Some(keys));
         return Ok(progress.complete(message));
@@ -55,7 +55,7 @@ pub(crate) fn wait_for_restore(
     let message = format!("{name}: {}", waiting.message);
     match waiting.reason.as_str() {
         "" | member_condition::RECOVERING | member_condition::VALIDATING => {
-            progress.message = format!("{name} restores");
+            progress.message = format!("{name} is restoring the data");
             if let Some(step) = progress.steps.last_mut() {
                 step.message = Some(state.progress);
             }
@@ -88,7 +88,7 @@ pub(crate) fn wait_for_joins(
         .filter(|member| member.is(Availability::Serving))
         .count();
     let limit = JOIN_TIMEOUT * i32::try_from(serving).unwrap_or(1).max(1);
-    let execution = wait_for(joining, Availability::Serving, "vote", progress);
+    let execution = wait_for(joining, Availability::Serving, "have joined", progress);
     let step = progress.steps.last().filter(|step| step.completed_at.is_none());
     let started = step.and_then(|step| step.started_at.as_ref());
     if started.is_some_and(|started| clock::now().duration_since(started.0) > limit) {

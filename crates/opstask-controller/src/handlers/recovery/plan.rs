@@ -97,7 +97,8 @@ impl<'a> SurvivingData<'a> {
             .is_some_and(|most| voters.len() >= majority(*most))
         {
             let message = format!(
-                "a majority has its data, and nothing has to be given up: {states}. See why they don't reach each other"
+                "a majority of the members still has intact data, so no recovery is needed: {states}. Find \
+                 out why the members can't reach each other"
             );
             return Err(TaskError {
                 // A pod that was just deleted with its claim still answers.
@@ -112,8 +113,9 @@ impl<'a> SurvivingData<'a> {
         let awaits_all = awaits_all || self.members.iter().any(Member::is_validating);
         if unknown > tolerated || (unknown > 0 && awaits_all) {
             let message = format!(
-                "{states}. They may have newer data, or a quorum of their own. If their volumes are lost, delete their \
-                 claims and pods, so that they start without. If they have never run, set spec.replicas back"
+                "{states}. The members whose state is unknown may have newer data, or a quorum of their \
+                 own. If their volumes are lost, delete their claims and pods, so that they start with empty \
+                 volumes. If they have never run, set spec.replicas back to its previous value"
             );
             return Err(TaskError::transient(ERROR_CODE, "MembersUnknown", message));
         }
@@ -137,7 +139,7 @@ impl<'a> SurvivingData<'a> {
             .find(|(member, _)| !recovery.members.contains(&member.name))
         {
             let message = format!(
-                "{} has come back with data that wasn't among the choices",
+                "{} has come back with data that wasn't among the listed recovery sources",
                 member.name
             );
             return Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message));
@@ -263,12 +265,16 @@ impl<'a> SurvivingData<'a> {
             .fold(revision, i64::max);
         match newest - revision {
             0 if self.members.iter().any(Member::is_unknown) => {
-                "has the newest revision that is known; loses what only the silent and the lost members have"
+                "contains the newest known revision; recovering from it loses any writes that reached only \
+                 the lost members or those whose state is unknown"
                     .to_owned()
             }
-            0 => "has the newest revision that is left; loses what only the lost members had".to_owned(),
+            0 => "contains the newest remaining revision; recovering from it loses any writes that reached \
+                 only the lost members"
+                .to_owned(),
             behind => format!(
-                "loses {behind} revisions that another source has, and what only the lost members had"
+                "is behind another source; recovering from it loses the later revisions ({behind} in \
+                 total), and any writes that reached only the lost members"
             ),
         }
     }
@@ -301,7 +307,7 @@ impl<'a> SurvivingData<'a> {
         let plan = checked_plan(offer.check);
         if config.plan.is_some() && config.plan != plan {
             let message = format!(
-                "{} isn't the plan that was chosen: status.result has what is on offer now",
+                "{} doesn't match the restore plan in the task: status.result lists the current options",
                 offer.name
             );
             return Err(TaskError::permanent(ERROR_CODE, CONSENT_MISMATCH, message));

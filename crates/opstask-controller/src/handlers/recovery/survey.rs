@@ -80,9 +80,9 @@ impl Member {
             (Some(_), _) => "doesn't answer",
             (None, Availability::Serving) => "serves",
             (None, Availability::Intact) => "has its data",
-            (None, Availability::Lost) => "has no data that it can vote with",
+            (None, Availability::Lost) => "has no usable data, so it can't vote",
             (None, Availability::Stopped) => "is stopped",
-            (None, Availability::Unspecified) => "doesn't know yet what it has",
+            (None, Availability::Unspecified) => "hasn't determined the state of its data yet",
         };
         match self
             .state
@@ -231,7 +231,7 @@ async fn with_state(
     match stewards.recovery_state(&steward.target, request.clone()).await {
         Ok(state) if state.member == member.name => member.state = state,
         // The address of a deleted pod may have gone to another one.
-        Ok(_) => member.error = Some("another member has its address".to_owned()),
+        Ok(_) => member.error = Some("another member answered at its address".to_owned()),
         Err(error) => member.error = Some(error_chain(&error)),
     }
     member

@@ -34,7 +34,7 @@ pub(super) fn check_past(point: &RestorePoint, now: Timestamp) -> Result<(), Tas
     let Some(Time(time)) = point.time.as_ref().filter(|time| time.0 > now) else {
         return Ok(());
     };
-    let message = format!("{time} is in the future: it is {now:.0}. Check the time zone");
+    let message = format!("{time} is in the future: the current time is {now:.0}. Check the time zone");
     Err(TaskError::permanent(ERROR_CODE, POINT_NOT_RESTORABLE, message))
 }
 
@@ -84,7 +84,7 @@ pub(super) fn rehearsal(state: GetRecoveryStateResponse) -> Result<Option<Source
         return Err(TaskError::transient(ERROR_CODE, SOURCE_UNCHECKED, message));
     }
     if !check.damage.is_empty() {
-        let message = format!("{member} can't restore that state: {}", check.damage);
+        let message = format!("{member} can't restore the requested state: {}", check.damage);
         let reason = if check.refusal == CONSENT_MISMATCH {
             CONSENT_MISMATCH
         } else {
@@ -104,7 +104,8 @@ pub(super) fn all_are(members: &[Member], availability: Availability) -> bool {
 pub(super) fn check_settled(etcd: &Etcd) -> Result<(), TaskError> {
     let message = match membership_change(etcd) {
         Some(change) => format!(
-            "{change} is under way, so members join or leave: create the task again when that has ended, or take the change back"
+            "{change} is under way, so members are joining or leaving: create the task again when the \
+             change has finished, or revert the change"
         ),
         None if etcd.spec.replicas == 0 => "the Etcd hibernates: wake it up first".to_owned(),
         None => return Ok(()),
@@ -121,7 +122,7 @@ pub(super) fn loss(etcd: &Etcd, members: &[Member], after_revision: i64) -> Resu
     let stays = |member: &Member| member.is_wanted && member.state.cluster_id == cluster;
     if cluster.is_empty() || !all_are(members, Availability::Serving) || !members.iter().all(stays) {
         let message = format!(
-            "all members have to serve one cluster, and to stay in it: {}",
+            "all members have to serve the same cluster for a rewind, and none may be leaving it: {}",
             describe(members)
         );
         return Err(TaskError::transient(ERROR_CODE, NOT_ALL_MEMBERS_READY, message));
@@ -150,7 +151,7 @@ pub(super) fn auth_revision(members: &[Member]) -> i64 {
 pub(super) fn describe_loss(loss: &RewindLoss, check: &SourceCheck) -> String {
     let keys = check
         .keys
-        .map(|keys| format!(", with {keys} keys,"))
+        .map(|keys| format!(" (keys: {keys})"))
         .unwrap_or_default();
     let summary = format!(
         "revision {}{keys} can be restored; all writes since then would be lost, so far up to revision {}",
@@ -170,12 +171,12 @@ pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<
         "another Etcd".to_owned()
     } else if consent.cluster_id != loss.cluster_id {
         format!(
-            "cluster {}, and the members run {}",
+            "cluster {}, but the members run cluster {}",
             consent.cluster_id, loss.cluster_id
         )
     } else if consent.after_revision != loss.after_revision {
         format!(
-            "revision {}, and that state is at {}",
+            "revision {}, but the requested state is at revision {}",
             consent.after_revision, loss.after_revision
         )
     } else if consent
@@ -187,15 +188,17 @@ pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<
         "other users, roles or passwords".to_owned()
     } else if loss.last_revision > consent.last_revision && config.discard_later_writes != Some(true) {
         let message = format!(
-            "the consent ends at revision {}, and clients have written up to {}: stop them and consent again, or set \
-             discardLaterWrites",
+            "the task's consent covers the writes up to revision {}, but clients have since written up to \
+             revision {}: stop the clients and confirm a new preview, or set discardLaterWrites",
             consent.last_revision, loss.last_revision
         );
         return Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message));
     } else {
         return Ok(());
     };
-    let message = format!("the consent is for {other}: status.result.rewind.loss has what would be lost now");
+    let message = format!(
+        "the task's consent was given for {other}: status.result.rewind.loss shows what would be lost now"
+    );
     Err(TaskError::permanent(ERROR_CODE, CONSENT_MISMATCH, message))
 }
 

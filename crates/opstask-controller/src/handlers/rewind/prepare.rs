@@ -44,7 +44,7 @@ struct StoreWriters {
 }
 
 impl Run<'_> {
-    /// The step `Rehearse`: has one member restore the point on trial, and records what going back to it would lose.
+    /// The step `Rehearse`: runs a test restore of the point on one member, and records what a rewind would lose.
     ///
     /// If that member fails, the next one tries. It may have a larger volume, or see another folder of a Local store.
     pub(super) async fn rehearse(&self, progress: &mut TaskProgress) -> Result<Execution, TaskError> {
@@ -55,7 +55,7 @@ impl Run<'_> {
         let check = match self.rehearsal_at(&member).await {
             Ok(Some(check)) => check,
             Ok(None) => {
-                progress.message = format!("{member} restores the state on trial");
+                progress.message = format!("{member} is running a test restore");
                 return Ok(WAIT_FOR_MEMBERS);
             }
             Err(error) => {
@@ -151,7 +151,7 @@ impl Run<'_> {
             };
             set_recovery(&self.recovery.client, self.etcd, Some(&lock)).await?;
         }
-        Ok(progress.complete("the consent covers what is lost".to_owned()))
+        Ok(progress.complete("confirmed that only the previewed writes are discarded".to_owned()))
     }
 
     /// Fails the task if the member that has rehearsed can't write to the store any more. No other member takes its
@@ -159,14 +159,14 @@ impl Run<'_> {
     pub(super) async fn confirm_store(&self, member: &str) -> Result<(), TaskError> {
         self.check_store_of(member).await.map(drop).map_err(|cause| {
             let message = format!(
-                "the member that has restored the state on trial has lost the store. Create the task again, and another one \
-                 will do it: {cause}"
+                "the member that ran the test restore can no longer write to the store. Create the task \
+                 again, so that another member is chosen. Cause: {cause}"
             );
             TaskError::permanent(ERROR_CODE, SOURCE_UNCHECKED, message)
         })
     }
 
-    /// Has each member write to the store on trial. Fails if none can.
+    /// Tests whether each member can write to the store. Fails if none can.
     async fn store_writers(&self, members: &[Member]) -> Result<StoreWriters, TaskError> {
         let checks = join_all(members.iter().map(|member| self.check_store_of(&member.name))).await;
         let passed = members.iter().zip(&checks).filter(|(_, check)| check.is_ok());
