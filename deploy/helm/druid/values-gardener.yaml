@@ -1,7 +1,7 @@
-# For a seed or the runtime cluster of Gardener. Install into the namespace `garden`: the namespaces of shoots admit no
-# other. See docs/usage/gardener.md.
+# For a seed or the runtime cluster of Gardener. Install into the namespace `garden`: the namespaces of shoots admit
+# traffic from no other namespace. See docs/usage/gardener.md.
 
-# All traffic is denied there, but for what these labels allow.
+# In that namespace, all traffic is denied unless these labels allow it.
 podLabels:
   networking.gardener.cloud/to-dns: allowed
   networking.gardener.cloud/to-runtime-apiserver: allowed
@@ -10,7 +10,7 @@ podLabels:
   networking.resources.gardener.cloud/to-virtual-garden-etcd-main-client-tcp-8080: allowed
   networking.resources.gardener.cloud/to-virtual-garden-etcd-events-client-tcp-8080: allowed
 
-# Gardener's own policies guard the members. One of Druid's would admit all pods of the namespace.
+# Gardener's own NetworkPolicies protect the members. Druid's NetworkPolicy would admit all pods of the namespace.
 networkPolicy:
   enabled: false
 
@@ -33,7 +33,7 @@ controllers:
       anonymousSnapshots: true
       # The newest revisions in the store are in Leases, as under etcd-druid.
       snapshotLeases: true
-      # The etcd for a shoot's events has no backups, and nobody is there to consent to its empty start.
+      # The etcd for a shoot's events has no backups, and nobody is there to approve an empty start after data loss.
       startEmptyWithoutStore: true
       # A member that is taken out of bootstrapWithExistingCluster leaves the cluster, as under etcd-druid.
       removeOldMembers: true

@@ -1,4 +1,4 @@
-# For a parent chart with `condition: druid.enabled`. Its `global` values have no effect here.
+# For a parent chart with `condition: druid.enabled`. The parent's `global` values have no effect on this chart.
 # enabled: true
 
 # Images of the controllers: <registry>/<controller>:<tag>.
@@ -7,11 +7,11 @@ image:
   registry: druid
   # Default: the appVersion of the chart.
   tag: ""
-  # Pins images by digest, which a published chart does for its own. Example: {etcd-steward: "sha256:…"}
+  # Pins images by digest. A published chart already pins its own images. Example: {etcd-steward: "sha256:…"}
   digests: {}
   pullPolicy: IfNotPresent
-  # For all images, also those of the etcd clusters: each namespace with an Etcd needs these Secrets. Example:
-  # [{name: registry}]
+  # Pull secrets for all images, including those of the etcd clusters, so each namespace with an Etcd needs these Secrets.
+  # Example: [{name: registry}]
   pullSecrets: []
 
 # Default images of the etcd clusters.
@@ -23,10 +23,10 @@ etcd:
   # etcd 3.5, for clusters that are taken over from etcd-druid.
   takeoverImage: registry.k8s.io/etcd:3.5.35-0
 
-# `restricted` refuses what `policy` doesn't allow, `warn` only reports that, and `default` does neither. See docs/security.md.
+# `restricted` refuses what `policy` doesn't allow, `warn` only reports violations, and `default` does neither. See docs/security.md.
 profile: default
 
-# What tenants may ask for.
+# What tenants may request in their Etcds and tasks. `profile` decides whether this is enforced.
 policy: {}
   # localRoots: [/var/etcd-backups]
   # images: [registry.example.com/etcd]
@@ -45,7 +45,7 @@ platform: {}
 
 # The Etcds that this release manages. See docs/usage/scope.md.
 scope:
-  # The value of their label druid.gardener.cloud/class. Empty: those without it.
+  # Only Etcds with this value in the label druid.gardener.cloud/class. If empty, only Etcds without the label.
   class: ""
   # Only in these namespaces. The controllers then have no ClusterRoles.
   namespaces: []
@@ -54,21 +54,22 @@ scope:
 
 # See docs/usage/protection.md.
 protection:
-  # Let Druid's own accounts write only the children of Etcds. See docs/reference/permissions.md.
+  # Restrict Druid's ServiceAccounts to writing the children of Etcds, which are the objects that Druid creates for them.
+  # See docs/reference/permissions.md.
   accounts: true
   # Refuse changes to the children of Etcds.
   children: false
-  # Who may change them all the same. Example: [system:serviceaccount:velero:velero]
+  # ServiceAccounts that may change the children anyway. Example: [system:serviceaccount:velero:velero]
   exemptServiceAccounts: []
-  # Put a finalizer on the Secrets that Etcds name, and on those with managed CAs.
+  # Put a finalizer on the Secrets that Etcds reference, and on the Secrets that contain managed CAs.
   secrets: true
-  # Whose edits may replace the members' volumes only with the annotation druid.gardener.cloud/replace-volumes: those of
-  # `serviceAccounts`, such as GitOps tools, of `all`, or of `none`. kubectl warns of such an edit in any case.
+  # Who needs the annotation druid.gardener.cloud/replace-volumes for an edit that replaces the members' volumes:
+  # `serviceAccounts` (such as GitOps tools), `all` or `none`. kubectl warns of such an edit in any case.
   volumes: serviceAccounts
 
 # NetworkPolicies for members and controllers. See docs/usage/network.md.
 networkPolicy: {}
-  # With true, they close all ports, to all but the following peers. With false, there are none.
+  # If true, the policies close all ports to everyone but the following peers. If false, no policies are created.
   # Default: true in the restricted profile. Otherwise, each new Etcd closes its ports without TLS to other namespaces.
   # enabled: true
   # Who may reach etcd and the stewards. Default: the pods in the namespace of the Etcd.
@@ -93,7 +94,7 @@ monitoring:
   alerts:
     # Create a PrometheusRule. It needs the PodMonitors.
     enabled: false
-    # Where people on call can open the folder docs/runbooks.
+    # The URL of the folder docs/runbooks, for the runbook link of each alert.
     runbookURL: docs/runbooks
     # Added to each alert.
     labels: {}
@@ -107,14 +108,15 @@ monitoring:
 
 # Apply the CRDs with a Job if the cluster lacks them, or has older ones. Switch it off if you apply them yourself.
 upgradeCRDs: true
-# Complete the CRDs whenever a tool puts etcd-druid's back. Writes to Etcds and tasks are refused until then in any case.
+# Add Druid's fields to the CRDs again whenever a tool replaces the CRDs with etcd-druid's. While the fields are missing,
+# writes to Etcds and tasks are refused, regardless of this value.
 keepCRDs: false
 
-# For all clusters of etcd-druid. See docs/usage/migration.md.
+# Settings for all clusters that etcd-druid manages. See docs/usage/migration.md.
 takeover:
   # `druid` takes them over, and `etcd-druid` hands them back, a few at a time. Empty: the label of each Etcd decides.
   moveAllTo: ""
-  # Let a takeover go from etcd 3.4 to 3.5, which closes the way back.
+  # Allow a takeover to upgrade etcd from 3.4 to 3.5. Such a cluster can't be handed back to etcd-druid.
   allowEtcdUpgrade: false
 
 # Each controller has its own Deployment and roles, and can be disabled.
@@ -141,13 +143,13 @@ controllers:
     config: {}
     resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {cpu: "1", memory: 256Mi}}
 
-# Refuse to install a controller that another release has for the same Etcds. For this, helm needs the right to list
+# Refuse to install a controller that another release already runs for the same Etcds. For this, Helm needs permission to list
 # ClusterRoles and Roles.
 checkOtherReleases: true
 
 # The following values apply to all controllers.
 featureGates:
-  # Members report in EtcdMembers. If false, in their Leases. See docs/usage/install.md.
+  # Members report their status in EtcdMembers. If false, they report in their Leases. See docs/usage/install.md.
   EtcdMember: true
 leaderElection:
   enabled: true
@@ -164,7 +166,7 @@ podDisruptionBudget:
   # Creates a budget for each controller with more than one replica.
   enabled: true
 nodeSelector: {}
-# Controllers leave a lost node after 30 seconds instead of five minutes: they have to report it.
+# Controllers are evicted from a lost node after 30 seconds instead of five minutes, because they have to report its members.
 tolerations:
   - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
   - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}

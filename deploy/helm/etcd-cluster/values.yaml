@@ -2,7 +2,7 @@
 
 # Name of the Etcd. Default: <release>-etcd, or <release>-<alias>. An upgrade can't change it.
 name: ""
-# Labels and annotations of the Etcd and the EtcdUsers, such as druid.gardener.cloud/class. Those of the pods go into `spec`.
+# Labels and annotations of the Etcd and the EtcdUsers, such as druid.gardener.cloud/class. Set those of the pods in `spec`.
 labels: {}
 annotations: {}
 
@@ -24,7 +24,7 @@ imagePullSecrets: []
 tls:
   # TLS for clients and peers. Druid makes and renews the certificates. With `authentication`, the peers have TLS in any case.
   enabled: true
-  # An issuer of cert-manager that signs those of the client port instead, like {name: my-ca, kind: ClusterIssuer}.
+  # A cert-manager issuer that signs the client port's certificates instead of Druid, like {name: my-ca, kind: ClusterIssuer}.
   issuerRef: {}
 
 backup:
@@ -32,13 +32,13 @@ backup:
   provider: ""
   # The bucket.
   container: ""
-  # A folder in it, of this cluster alone. Default: <namespace>/<name>.
+  # A folder in the bucket that only this cluster uses. Default: <namespace>/<name>.
   prefix: ""
   # URL of a server other than the provider's own.
   endpointOverride: ""
   # A Secret with the credentials. Without it, the pods use their cloud identity.
   secretName: ""
-  # When a Job proves that the backups restore, like "0 4 * * *". Default: once a week.
+  # The cron schedule of proofs, which are test restores of the backups in a Job, like "0 4 * * *". Default: once a week.
   proofSchedule: ""
 
 # Whether etcd refuses clients that aren't one of the `users`.
@@ -52,9 +52,9 @@ users: {}
 #    credentials: Password   # or Certificate, or Authority
 #    name: app               # instead of <name>-<key>
 
-# Any other fields of the Etcd's spec. They win over the values above.
+# Any other fields of the Etcd's spec. They override the values above.
 spec: {}
 
-# Fails early if the Kubernetes cluster lacks Druid's CRDs. Under Argo CD, it fails only if the cluster has those of etcd-druid.
-# Switch it off if the same sync replaces them.
+# Fails early if the Kubernetes cluster lacks Druid's CRDs. Under Argo CD, the check fails only if etcd-druid's CRDs are
+# installed. Switch the check off if the same sync replaces those CRDs.
 checkCRDs: true

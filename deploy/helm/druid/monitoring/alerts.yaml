@@ -1,8 +1,8 @@
 # The alerts, with the defaults of `monitoring.alerts.rules`. In `expr`, the chart replaces $threshold and $window, and:
 #
 #   $controllers, $members   the jobs of this release's PodMonitors
-#   $awake                   its Etcds that don't hibernate. Pods have no class, so only this tells whose members they are
-#   $controller              each enabled controller, in a rule of its own
+#   $awake                   this release's Etcds that don't hibernate. Pods have no class label, so this selects the release's members
+#   $controller              each enabled controller, in a separate rule
 #
 # No alert has a condition's reason or a controller's pod as a label: each change of those would start `for` again.
 EtcdUnavailable:
@@ -28,7 +28,7 @@ EtcdSplitBrain:
     max by (namespace, etcd) (etcddruid_etcd_condition{$controllers, type="ClusterIDMismatch", status="True"})
     unless on (namespace, etcd) etcddruid_etcd_member_status{$controllers,
       reason=~"Recovering|FirstMemberRestoring|WaitingToJoin|LearnerCatchingUp"}
-# A member keeps the reason while it tries again.
+# A member keeps its reason while it retries the restore, so retries don't reset `for`.
 EtcdRestorationFailed:
   severity: critical
   for: 3m
@@ -40,14 +40,14 @@ EtcdRestorationFailed:
       or etcddruid_etcd_member_status{$controllers, reason=~"VolumeTooSmall|QuotaTooSmall|SnapshotTooLarge"}
       or etcddruid_etcd_member_status{$controllers, reason=~"RestoreSourceUnusable|RecoverySourceUnusable"}
     ) and $awake
-# Not by DataVolumesReady, where a lost volume of another member would hide it.
+# This doesn't use the condition DataVolumesReady, in which another member's lost volume would hide the wrong volume.
 EtcdWrongVolume:
   severity: warning
   for: 5m
-  summary: A member of Etcd {{ $labels.namespace }}/{{ $labels.etcd }} has mounted somebody else's volume.
+  summary: A member of Etcd {{ $labels.namespace }}/{{ $labels.etcd }} has mounted the volume of another member or cluster.
   expr: |
     max by (namespace, etcd) (etcddruid_etcd_member_status{$controllers, reason="WrongVolume"}) and $awake
-# The age alone says nothing: an Etcd may take one snapshot a day. BackupReady knows its schedule.
+# The age alone says nothing: an Etcd may take one snapshot a day. BackupReady takes the schedule into account.
 EtcdBackupStale:
   severity: critical
   for: 10m
@@ -80,7 +80,7 @@ EtcdBackupProofOverdue:
   severity: warning
   for: 2h
   threshold: 10800 # seconds since the proof was due
-  summary: The backups of Etcd {{ $labels.namespace }}/{{ $labels.etcd }} weren't proven on schedule.
+  summary: The backups of Etcd {{ $labels.namespace }}/{{ $labels.etcd }} haven't passed their scheduled test restore (proof).
   expr: |
     time() - max by (namespace, etcd) (etcddruid_etcd_backup_proof_due_timestamp_seconds{$controllers}) > $threshold
 EtcdQuotaNearlyFull:
@@ -92,19 +92,19 @@ EtcdQuotaNearlyFull:
     max by (namespace, etcd) (
       etcd_mvcc_db_total_size_in_bytes{$members} / (etcd_server_quota_backend_bytes{$members} > 0)
     ) > $threshold and $awake
-# The size in use is a sawtooth, so it grows only as far as both its peaks and its troughs rise from one window to the next. A single
-# large write raises them one after the other.
 EtcdHistoryNotCompacted:
   severity: warning
   for: 30m
   summary: No steward compacts the history of Etcd {{ $labels.namespace }}/{{ $labels.etcd }}, so its database grows.
   expr: max by (namespace, etcd) (etcddruid_etcd_condition{$controllers, type="HistoryCompacted", status="False"})
+# The size in use is a sawtooth, so growth counts only as far as both the peaks and the troughs rise from one window to the
+# next. A single large write raises them in different windows.
 EtcdQuotaForecast:
   severity: warning
   for: 10m
   threshold: 6 # windows until the quota is reached
   window: 1h # at least the time between two compactions
-  summary: Etcd {{ $labels.namespace }}/{{ $labels.etcd }} reaches its quota soon if it keeps growing like this.
+  summary: Etcd {{ $labels.namespace }}/{{ $labels.etcd }} will reach its quota soon if it keeps growing at this rate.
   expr: |
     (
       min by (namespace, etcd) (etcd_server_quota_backend_bytes{$members} > 0)
@@ -142,7 +142,7 @@ EtcdCertificateAtRisk:
 EtcdRolloutStuck:
   severity: warning
   for: 1h
-  summary: The spec of Etcd {{ $labels.namespace }}/{{ $labels.etcd }} doesn't reach its members.
+  summary: The spec of Etcd {{ $labels.namespace }}/{{ $labels.etcd }} hasn't been rolled out to all members.
   expr: |
     max by (namespace, etcd) (
       etcddruid_etcd_condition{$controllers, type="AllMembersUpdated", status!="True", reason!~"UpdatePending|NotChecked"}
@@ -151,21 +151,21 @@ EtcdTaskStuck:
   severity: warning
   for: 5m
   threshold: 7200 # seconds since the task was created
-  summary: Task {{ $labels.namespace }}/{{ $labels.task }} doesn't end.
+  summary: Task {{ $labels.namespace }}/{{ $labels.task }} has been waiting or running for too long.
   expr: |
     time() - max by (namespace, etcd, task) (etcddruid_operator_unfinished_task_created_timestamp_seconds{$controllers})
     > $threshold
-# One alert for all Etcds, which notice it together.
+# One alert for all Etcds, because they all report etcd-druid at the same time.
 EtcdDruidRuns:
   severity: critical
   for: 1m
-  summary: etcd-druid runs, and may replace the pods of {{ $value }} clusters of Druid.
+  summary: etcd-druid is running, and may replace the pods of clusters that Druid manages ({{ $value }} affected).
   expr: |
     count(max by (namespace, etcd) (etcddruid_etcd_condition{$controllers, type="SoleOperator", status="False"}))
 DruidUpdateHalted:
   severity: warning
   for: 1m
-  summary: The update of Druid in {{ $labels.namespace }} has failed on a cluster, and no further one takes it.
+  summary: The update of Druid in {{ $labels.namespace }} has failed on a cluster, so the update is halted for the remaining clusters.
   expr: |
     max by (namespace) (etcddruid_update_halted{$controllers}) == 1
 # A watch is tried again at least once a minute.

@@ -57,7 +57,7 @@
 {{- $isOwn := and (eq $release $.root.Release.Name) (eq $namespace $.root.Release.Namespace) }}
 {{- $other := dig "annotations" "druid.gardener.cloud/scope" "{}" .metadata | fromJson }}
 {{- if not (or $isOwn (include "druid.disjoint" (list $scope $other))) }}
-{{- fail (printf "release %s has the %s already, which would manage the same Etcds: set another scope.class, or controllers.%s.enabled=false in one of the two. If that release is gone, delete what is left of it, such as the role %s" $release $.name $.name .metadata.name) }}
+{{- fail (printf "release %s already runs the %s, which would manage the same Etcds: set another scope.class, or controllers.%s.enabled=false in one of the two releases. If that release was uninstalled, delete its leftover objects, such as the role %s" $release $.name $.name .metadata.name) }}
 {{- end }}
 {{- end }}
 {{- end }}

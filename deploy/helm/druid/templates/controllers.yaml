@@ -1,5 +1,5 @@
 {{- if eq (toString .Values.enabled) "false" }}
-{{- fail "enabled=false needs a parent chart that has it as the condition of this dependency" }}
+{{- fail "enabled=false works only in a parent chart that uses this value as the `condition` of the dependency: set that condition, or remove the value" }}
 {{- end }}
 {{- /* The defaults of the API server are stated, so that the stored objects equal these. */}}
 {{- range $name, $controller := .Values.controllers }}

@@ -33,7 +33,7 @@ spec:
   # The Etcd's deletion timestamp isn't checked, because the garbage collector may see it before this policy does.
   - expression: "!('druid.gardener.cloud/etcd-druid' in params.metadata.?finalizers.orValue([]))"
     reason: Forbidden
-    messageExpression: "'Druid stops the members of Etcd ' + params.metadata.name + ' first'"
+    messageExpression: "'this object is kept until Druid has stopped the members of Etcd ' + params.metadata.name"
 ---
 # Kubernetes stops the pods of a deleted namespace before it deletes anything else, so no finalizer can make members leave.
 {{ include "druid.admissionPolicy" (dict "root" $ "name" "shared-clusters" "hasParams" true) }}

@@ -30,7 +30,7 @@ spec:
   validations:
   - expression: "false"
     reason: Forbidden
-    message: "it stays when Druid is removed, because etcd clusters would be deleted with it: if you want that, remove its label druid.gardener.cloud/keep"
+    message: "this object is kept when Druid is removed, because deleting it would also delete etcd clusters: to delete it anyway, remove its label druid.gardener.cloud/keep"
   {{- end }}
 {{- end }}
 {{- end }}

@@ -59,7 +59,7 @@ spec:
   - expression: variables.unprotected || variables.exempt || variables.member || variables.operator
     reason: Forbidden
     messageExpression: >-
-      'it belongs to Etcd ' + params.metadata.name + ': change the Etcd instead, or give it the annotation
+      'this object belongs to Etcd ' + params.metadata.name + ': change the Etcd instead, or give the Etcd the annotation
       druid.gardener.cloud/disable-etcd-component-protection'
 {{- range $binding := list "children" "scale" }}
 ---

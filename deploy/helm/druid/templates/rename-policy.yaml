@@ -28,5 +28,5 @@ spec:
     reason: Forbidden
     messageExpression: >-
       'this release has its data in Etcd ' + params.metadata.name + ', and an Etcd with another name would start without that data: set the
-      value `name` to ' + params.metadata.name + ', or delete that Etcd first. Give a further cluster another release name'
+      value `name` to ' + params.metadata.name + ', or delete that Etcd first. To add another cluster instead, use a different release name'
 {{- end }}

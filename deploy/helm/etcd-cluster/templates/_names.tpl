@@ -52,9 +52,9 @@ alias looks like a further cluster. It counts as one only if the value `name` sa
 {{- if eq $origin (include "etcd-cluster.origin" $) }}
 {{- fail $refusal }}
 {{- else if not $origin }}
-{{- fail (printf "%s. To add a further cluster, upgrade the release without it first" $refusal) }}
+{{- fail (printf "%s. To add another cluster instead, first upgrade the release without the new cluster" $refusal) }}
 {{- else if not $.Values.name }}
-{{- fail (printf "%s. To add a further cluster, set its `name` to %s" $refusal $name) }}
+{{- fail (printf "%s. To add another cluster instead, set its `name` to %s" $refusal $name) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -29,7 +29,7 @@ spec:
         task == 'etcdCopyBackups' ? variables.owner.kind == 'EtcdCopyBackupsTask'
         : task in ['onDemandMaintenance', 'verifyBackups'] && variables.owner.kind == 'Etcd')
     reason: Forbidden
-    message: Druid's controllers may only create the scheduled tasks of an Etcd, and that of an EtcdCopyBackupsTask
+    message: Druid's controllers may only create the scheduled tasks of an Etcd, and the task of an EtcdCopyBackupsTask
   - expression: >-
       variables.controller == 'opstask-controller' || {{ include "druid.unchanged" "status.recovery" }}
     reason: Forbidden

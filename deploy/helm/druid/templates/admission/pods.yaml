@@ -42,7 +42,7 @@ spec:
       !variables.secrets.exists(name, name in variables.ownSecrets)
       && !(request.namespace == '{{ .Release.Namespace }}' && variables.account in {{ keys .Values.controllers | sortAlpha | toJson }})
     reason: Forbidden
-    message: no pod of an Etcd or a task may have the Secrets or the accounts of Druid's controllers
+    message: no pod of an Etcd or a task may use the Secrets or the accounts of Druid's controllers
 {{- if include "druid.onViolation" . }}
 ---
 {{ include "druid.admissionPolicy" (dict "root" $ "name" "pods" "byProfile" true) }}
@@ -70,7 +70,7 @@ spec:
   - expression: >-
       !variables.privileged[0] || variables.privileged[?1].orValue(false)
     reason: Forbidden
-    message: in the restricted profile, Druid's pods may have neither privileges nor namespaces of the node
+    message: in the restricted profile, Druid's pods may have neither privileges nor host namespaces
   - expression: >-
       variables.kind != 'Job' || !variables.pod.?automountServiceAccountToken.orValue(true)
       && !variables.unlisted.exists(volume, has(volume.persistentVolumeClaim)
@@ -90,7 +90,7 @@ spec:
       variables.kind != 'Job' || variables.volumes.all(volume, !has(volume.hostPath)
         || dyn({{ toJson $roots }}).exists(root, volume.hostPath.path.startsWith(root + '/' + request.namespace + '/')))
     reason: Forbidden
-    message: Druid's Jobs may only mount the folders of the node that policy.localRoots has for their namespace
+    message: Druid's Jobs may only mount the folders of the node that policy.localRoots allows for their namespace
   # The etcd-controller grants `use` for what an Etcd or a copy names. The account that is made for a copy is granted by the
   # name of its Job.
   - expression: >-

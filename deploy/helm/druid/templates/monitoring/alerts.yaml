@@ -2,11 +2,11 @@
 {{- $alerts := .Files.Get "monitoring/alerts.yaml" | fromYaml }}
 {{- range $name, $settings := .Values.monitoring.alerts.rules }}
 {{- if not (hasKey $alerts $name) }}
-{{- fail (printf "monitoring.alerts.rules.%s: the alerts are %s" $name (keys $alerts | sortAlpha | join ", ")) }}
+{{- fail (printf "monitoring.alerts.rules.%s: unknown alert. The known alerts are %s" $name (keys $alerts | sortAlpha | join ", ")) }}
 {{- end }}
 {{- range $key, $value := $settings }}
 {{- if not (or (eq $key "enabled") (hasKey (get $alerts $name) $key)) }}
-{{- fail (printf "monitoring.alerts.rules.%s: this alert has no %s" $name $key) }}
+{{- fail (printf "monitoring.alerts.rules.%s: this alert has no setting %s" $name $key) }}
 {{- end }}
 {{- $_ := set (get $alerts $name) $key $value }}
 {{- end }}
