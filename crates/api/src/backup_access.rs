@@ -52,23 +52,27 @@ pub struct BackupAccess {
 pub enum Mismatch {
     #[error("the newest backups are in {stored}, but the spec names {wanted}")]
     OtherStore { stored: String, wanted: String },
-    #[error("the store's Secret names another endpoint or account than the one that has the newest backups")]
+    #[error(
+        "the store's Secret names a different endpoint or account than the one that contains the newest backups"
+    )]
     OtherAddress,
     #[error("Secret {0}, which the store names, is missing or empty")]
     SecretMissing(String),
     #[error("the etcd-controller hasn't read the Secrets with the keys of the backups yet")]
     KeysUnknown,
     #[error(
-        "the newest backups need the key that was named {0:?}, and spec.backup.encryption doesn't have it, or has an entry that is no key"
+        "the newest backups need the key that was named {0:?}, but the Secret of spec.backup.encryption lacks that \
+         key, or contains an entry that isn't a valid key"
     )]
     EncryptionKeyMissing(String),
     #[error(
-        "the newest backups need the key that was named {0:?}, and spec.backup.signing doesn't have it, or has an entry that is no key"
+        "the newest backups need the key that was named {0:?}, but the Secret of spec.backup.signing lacks that \
+         key, or contains an entry that isn't a valid key"
     )]
     SigningKeyMissing(String),
     #[error("the newest backups aren't signed, and spec.backup.signing requires signatures")]
     NotSigned,
-    #[error("the newest backups are plain text, although spec.backup.encryption is set")]
+    #[error("the newest backups aren't encrypted, although spec.backup.encryption is set")]
     NotEncrypted,
 }
 

@@ -1,4 +1,4 @@
-//! Tells the stewards that the controllers support from older ones.
+//! Distinguishes the stewards that the controllers support from older ones.
 //!
 //! The controllers support the stewards of their own release and of the previous one. Each steward lists its
 //! capabilities in its member's record, and every release appends at least one name to that list if a controller has to
@@ -31,10 +31,11 @@ pub const REPORTED: [&str; 21] = [
     SELECT_KEYS,
 ];
 
-/// The steward heeds the timeline of a point. Older ones ignore that field.
+/// The steward honors the timeline of a restore point. Older ones ignore that field.
 pub const PICK_TIMELINE: &str = "PickTimeline";
 
-/// The steward restores a single key, and Kubernetes' objects. Older ones would take such a request for one of all keys.
+/// The steward restores a single key, and Kubernetes' objects. Older stewards would mistake such a request for a
+/// restore of all keys.
 pub const SELECT_KEYS: &str = "SelectKeys";
 
 /// The last capability that the previous release has added. Older stewards don't report it.

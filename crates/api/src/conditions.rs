@@ -187,8 +187,8 @@ pub mod no_alarms {
     pub const OTHER: &str = "AlarmRaised";
 }
 
-/// `HistoryCompacted` of an Etcd and of its EtcdMembers: a steward compacts etcd's history when that is due. Absent if all
-/// history is to be kept.
+/// `HistoryCompacted` of an Etcd and of its EtcdMembers: a steward compacts etcd's history when that is due. Absent if
+/// the spec keeps all history.
 pub mod history_compacted {
     pub const TYPE: &str = "HistoryCompacted";
     pub const ON_SCHEDULE: &str = "CompactedOnSchedule";
@@ -273,7 +273,7 @@ pub mod tls_ready {
     pub const EXPIRES_SOON: &str = "CertificateExpiresSoon";
 }
 
-/// The code of the error that etcd has a voter that is no member of the Etcd.
+/// Error code: etcd has a voter that isn't a member of the Etcd.
 pub const UNKNOWN_VOTER: &str = "UnknownVoter";
 
 /// Exists only while etcd's metrics show a delay, and is False then.

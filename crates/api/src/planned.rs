@@ -83,15 +83,15 @@ impl PlannedChange {
 
     pub fn description(self) -> &'static str {
         match self {
-            Self::Recovering => "a task makes a new cluster from what is left",
-            Self::Rewinding => "a task takes the cluster back to an earlier state",
+            Self::Recovering => "a task is recovering the cluster from the remaining data",
+            Self::Rewinding => "a task is rewinding the cluster to an earlier state",
             Self::Deleting => "the Etcd is being deleted",
-            Self::TakingOver => "Druid's pods replace those of etcd-druid",
-            Self::HandingBack => "the cluster goes back to etcd-druid",
-            Self::Hibernating => "the members stop, and keep their data",
-            Self::Starting => "the cluster forms or wakes up",
-            Self::Scaling => "members join or leave, one at a time",
-            Self::Updating => "the members are updated, one at a time",
+            Self::TakingOver => "Druid's pods are replacing those of etcd-druid",
+            Self::HandingBack => "the cluster is being handed back to etcd-druid",
+            Self::Hibernating => "the members are stopping, and keep their data",
+            Self::Starting => "the cluster is forming or waking up",
+            Self::Scaling => "members are joining or leaving, one at a time",
+            Self::Updating => "the members are being updated, one at a time",
         }
     }
 

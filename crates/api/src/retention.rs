@@ -7,7 +7,7 @@ use crate::{
     v1alpha1::{BackupSpec, GarbageCollectionPolicy},
 };
 
-/// The settings of retention. What is unset stays so: the defaults are those of the steward that deletes.
+/// The settings of retention. Unset fields stay unset, so the steward that deletes applies its own defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// Time between two runs. `None` if nothing is deleted.

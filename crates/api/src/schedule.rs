@@ -24,7 +24,7 @@ pub struct CronSchedule(String);
 pub enum InvalidSchedule {
     #[error("schedule {schedule:?} is malformed: {reason}")]
     Malformed { schedule: String, reason: String },
-    #[error("schedule {0:?} never comes due: no month has such a day")]
+    #[error("schedule {0:?} never runs: no month has such a day")]
     NeverDue(String),
 }
 
@@ -181,7 +181,7 @@ impl JsonSchema for CronSchedule {
                             or */15 * * * *",
             }, {
                 "rule": format!("!self.matches('{}')", never_due_pattern()),
-                "message": "never comes due, since the month has no such day: use day 28, or * for the month",
+                "message": "never runs, since the month has no such day: use day 28, or * for the month",
             }],
         })
     }

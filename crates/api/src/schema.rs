@@ -121,8 +121,8 @@ pub(crate) fn labels(_: &mut SchemaGenerator) -> Schema {
             "maxLength": 63,
             "x-kubernetes-validations": [{
                 "rule": "self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')",
-                "message": "a label's value must be of letters, digits, dashes, underscores and dots, and start and \
-                            end with a letter or digit",
+                "message": "a label's value must consist of letters, digits, dashes, underscores and dots, and start and \
+                     end with a letter or digit",
             }],
         },
         "x-kubernetes-validations": [qualified_names("[a-z0-9][-a-z0-9.]*")],

@@ -48,8 +48,8 @@ pub const SCRATCH_SIZE_LIMIT_ENV: &str = "SCRATCH_SIZE_LIMIT";
 /// The size limit of snapshots then follows the quota.
 pub const STRICT_RESTORES_ENV: &str = "STRICT_RESTORES";
 
-/// Environment variable that is `true` if the steward switches etcd's JSON gateway on while clients have TLS. That is no option
-/// in the members' files, because an update of Druid must leave those as they are.
+/// Environment variable that is `true` if the steward switches etcd's JSON gateway on while clients have TLS. It isn't
+/// an option in the members' configuration files, because an update of Druid must leave those as they are.
 pub const GATEWAY_WITH_TLS_ENV: &str = "DRUID_GATEWAY_WITH_TLS";
 
 /// Says which store this is, to compare what an Etcd wants with what a steward has. `None`: backups are off.
@@ -237,7 +237,7 @@ pub struct StewardConfig {
 }
 
 /// The first keys of each group in the steward's last restore of keys, escaped. `etcd-steward key-names` prints this in
-/// the steward's container, so only those learn the names who may run programs there.
+/// the steward's container, so only users who may exec into that container can see the names.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct KeyNames {

@@ -90,8 +90,8 @@ pub fn reason_to_refuse_new_cluster<'a>(
         .collect();
     (!names.is_empty() && !are_ignored(etcd)).then(|| {
         format!(
-            "etcd has voters that are no members of this Etcd, and may go on serving beside a new cluster: {}. Remove them \
-             with `etcdctl member remove`. If they are gone for good, run {}",
+            "etcd has voters that aren't members of this Etcd, and may keep serving alongside a new cluster: {}. \
+             Remove them with `etcdctl member remove`. If they are gone for good, run {}",
             names.join(", "),
             command_to_ignore(etcd)
         )

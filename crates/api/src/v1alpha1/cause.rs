@@ -7,11 +7,11 @@ use serde_with::skip_serializing_none;
 use crate::{open_enum::open_enum, tolerant::null_as_default};
 
 open_enum! {
-    /// A cause that comes with several reasons, or that one reason doesn't tell from others.
+    /// A cause that the reason doesn't identify: it occurs with several reasons, or shares a reason with other causes.
     pub enum CauseType {
         /// A container was killed for lack of memory.
         OutOfMemory,
-        /// A member can't connect to the port for peers of others.
+        /// A member can't connect to the peer port of other members.
         PeersUnreachable,
         /// The members serve with a certificate that isn't valid now, so clients refuse it.
         CertificateRefused,
@@ -44,22 +44,22 @@ impl CauseType {
     }
 }
 
-/// What has been observed, for programs. The message says the same for people.
+/// The cause in machine-readable form. The message says the same for people.
 #[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cause {
-    /// The kind of cause, if the reason doesn't tell it.
+    /// The kind of cause, if the reason is ambiguous.
     #[serde(rename = "type")]
     pub type_: Option<CauseType>,
-    /// The members that are affected.
+    /// The affected members.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), inner(length(max = 253)))]
     pub members: Vec<String>,
     /// The container that fails.
     #[schemars(length(max = 63))]
     pub container: Option<String>,
-    /// The reason for which a store has failed.
+    /// Why a backup store failed.
     #[schemars(length(max = 128))]
     pub store_reason: Option<String>,
     /// The code of the entry of `lastErrors` that the message quotes.

@@ -44,18 +44,17 @@ pub struct Condition {
     pub observed_generation: Option<i64>,
     /// When `status` last changed.
     pub last_transition_time: Option<Time>,
-    /// When the condition was last determined. Only objects written by etcd-druid have it: Druid doesn't
-    /// write a status that hasn't changed.
+    /// When the condition was last determined. Only etcd-druid sets it: Druid doesn't write an unchanged status.
     pub last_update_time: Option<Time>,
     /// The reason for the status, as one CamelCase word.
     #[serde(default, deserialize_with = "null_as_default")]
     #[schemars(length(max = 1024))]
     pub reason: String,
-    /// The reason in a sentence, with what to do about it if something is needed.
+    /// The reason in a sentence, and what to do, if anything.
     #[serde(default, deserialize_with = "null_as_default")]
     #[schemars(length(max = 32768))]
     pub message: String,
-    /// What has been observed, for programs.
+    /// The cause in machine-readable form.
     pub cause: Option<Box<Cause>>,
 }
 

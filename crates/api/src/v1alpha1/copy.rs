@@ -56,7 +56,7 @@ fn stores_differ() -> Rule {
     derive = "PartialEq",
     doc = "Copies backups from one store to another. Neither needs to belong to an Etcd.",
     validation = Rule::new("oldSelf.hasValue() || size(self.metadata.name) <= 56").optional_old_self(true).message(
-        "the name must not be longer than 56 characters: the name of the Job is made of it"
+        "the name must not be longer than 56 characters: the Job's name is derived from it"
     ),
     printcolumn(name = "State", type_ = "string", json_path = ".status.state"),
     printcolumn(name = "Progress", type_ = "string", json_path = ".status.progress"),
@@ -107,7 +107,7 @@ pub struct EtcdCopyBackupsConfig {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "annotations")]
     pub pod_annotations: BTreeMap<String, String>,
-    /// Labels of the nodes that the Job's pod may run on, for example of the one with the folder of a Local store.
+    /// Labels of the nodes that the Job's pod may run on, for example the node that contains a Local store.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels")]
     pub node_selector: BTreeMap<String, String>,

@@ -179,8 +179,8 @@ const POD_ADDRESS_VALIDITY: SignedDuration = SignedDuration::from_secs(90);
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = edits::immutable("memberNamePrefix", "members keep their names"),
-    validation = edits::immutable("volumeClaimTemplate", "volumes are found by it"),
+    validation = edits::immutable("memberNamePrefix", "members can't be renamed"),
+    validation = edits::immutable("volumeClaimTemplate", "the volumes' names depend on it"),
     validation = edits::peer_port_is_fixed(),
     validation = edits::authentication_ends_explicitly(),
     validation = rules::ports_differ(),
@@ -207,7 +207,7 @@ pub struct EtcdSpec {
     #[schemars(schema_with = "embedded::<LabelSelector>")]
     #[serde(default)]
     pub selector: Option<LabelSelector>,
-    /// Labels of the pods. Druid's own labels win over them.
+    /// Labels of the pods. Druid's own take precedence.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels")]
     pub labels: BTreeMap<String, String>,
@@ -265,7 +265,7 @@ pub struct EtcdSpec {
     pub volume_claim_template: Option<String>,
     /// What becomes of the members' PersistentVolumeClaims when the Etcd is deleted or scaled in. Default: they stay.
     pub persistent_volume_claim_retention_policy: Option<VolumeClaimRetentionPolicy>,
-    /// When changes may be made that nobody has asked for.
+    /// When Druid may make changes on its own.
     pub maintenance: Option<MaintenanceSpec>,
     /// Runs the containers as root. Default: false, they run as user and group 65532, or as the platform assigns.
     pub run_as_root: Option<bool>,
@@ -337,11 +337,11 @@ pub struct ServiceAccountConfig {
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct JobsSpec {
-    /// Labels of the Jobs and their pods. They win over `spec.labels`, and Druid's own win over them.
+    /// Labels of the Jobs and their pods. They override `spec.labels`. Druid's own take precedence.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels")]
     pub labels: BTreeMap<String, String>,
-    /// Annotations of the Jobs and their pods. They win over `spec.annotations`.
+    /// Annotations of the Jobs and their pods. They override `spec.annotations`.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "annotations")]
     pub annotations: BTreeMap<String, String>,

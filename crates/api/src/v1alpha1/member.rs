@@ -41,7 +41,7 @@ use crate::tolerant::{is_default, null_as_default};
         name = "Reason",
         type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].reason",
-        description = "why it is ready or isn't: what a member waits for"
+        description = "why the member is ready or not, such as what it waits for"
     ),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.etcdVersion"),
     printcolumn(
@@ -60,7 +60,7 @@ use crate::tolerant::{is_default, null_as_default};
         name = "Behind",
         type_ = "integer",
         json_path = ".status.behind",
-        description = "raft entries that the leader is ahead"
+        description = "Raft entries by which the member lags behind"
     ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Sub-state", type_ = "string", json_path = ".status.subState", priority = 1),
@@ -82,13 +82,15 @@ pub struct EtcdMemberStatus {
     #[serde(rename = "clusterID")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
-    /// `clusterID`, followed by the IDs of the clusters that restores, rewinds and recoveries have replaced by it.
+    /// `clusterID`, followed by the IDs of the earlier clusters that it has replaced through restores, rewinds and
+    /// recoveries.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 16)))]
     pub lineage: Vec<String>,
-    /// What the last rewind or recovery by this member has given up. It counts only while the member is in that cluster.
+    /// The revisions that this member's last rewind or recovery discarded. Applies only while the member is in the
+    /// resulting cluster.
     pub abandoned_revisions: Option<AbandonedRevisions>,
-    /// The voters of that cluster that are no members of this Etcd, as etcd has listed them last.
+    /// The cluster's voters that aren't members of this Etcd, as etcd last listed them.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = ForeignVoter::MAX_RECORDED))]
     pub foreign_voters: Vec<ForeignVoter>,
@@ -121,8 +123,8 @@ pub struct EtcdMemberStatus {
     pub raft_index: Option<i64>,
     /// Index of the newest Raft entry that the member has applied.
     pub raft_applied_index: Option<i64>,
-    /// Raft entries that the newest entry of all members that answer is ahead of what this member has
-    /// applied, rounded down, below 1000 to 0; how far a learner still has to go.
+    /// How many Raft entries this member has yet to apply to catch up with the newest entry of any reachable member.
+    /// Rounded down, and 0 below 1000. Shows a learner's progress.
     pub behind: Option<i64>,
     /// Number of voters that etcd lists. When it changes, the etcd-controller compares them with the members.
     pub voters: Option<u32>,
@@ -134,17 +136,18 @@ pub struct EtcdMemberStatus {
     /// Whether the member's etcd serves clients with TLS, or did when it ran last.
     #[serde(rename = "clientTLSEnabled")]
     pub client_tls_enabled: Option<bool>,
-    /// How far the member has followed `spec.etcd.authentication`. Absent unless Druid keeps authentication on, or is to
-    /// switch it.
+    /// How far the member has applied `spec.etcd.authentication`. Absent unless Druid keeps authentication on, or has
+    /// to switch it.
     pub authentication: Option<MemberAuthentication>,
-    /// Hash of what the member's database has for EtcdUsers. Absent if that is nothing.
+    /// Hash of what the member's database contains for EtcdUsers. Absent if there is nothing.
     #[schemars(length(max = 128))]
     pub observed_users_hash: Option<String>,
     /// Size of the database on disk, rounded.
     pub db_size: Option<Quantity>,
     /// Part of the database that holds data, rounded. Defragmentation would reclaim the rest.
     pub db_size_in_use: Option<Quantity>,
-    /// About when the database reaches its quota if it keeps growing as it does. Unset if that isn't within a week.
+    /// Estimate of when the database reaches its quota at the current rate of growth. Unset if that isn't within a
+    /// week.
     pub quota_expected_at: Option<Time>,
     /// Why the alarm `NOSPACE` stays, once this member's steward has tried in vain to make room.
     #[schemars(length(max = 1024))]
@@ -160,7 +163,7 @@ pub struct EtcdMemberStatus {
     /// Hash of the configuration that etcd runs with.
     #[schemars(length(max = 128))]
     pub observed_config_hash: Option<String>,
-    /// Set while etcd keeps ending soon after its start.
+    /// Set while etcd keeps exiting soon after it starts.
     pub crash_loop: Option<CrashLoop>,
     /// Hash of the certificate authorities that etcd has loaded.
     #[serde(rename = "observedTLSHash")]
@@ -173,11 +176,11 @@ pub struct EtcdMemberStatus {
     #[serde(rename = "observedStewardTLSHash")]
     #[schemars(length(max = 128))]
     pub observed_steward_tls_hash: Option<String>,
-    /// Hash of the stewards' Secret, as the pod has it.
+    /// Hash of the stewards' Secret, as mounted in the pod.
     #[schemars(length(max = 128))]
     pub observed_secret_hash: Option<String>,
-    /// The ID of the previous login of `spec.etcd.authSecretRef` in the stewards' Secret, once the steward gets in without it.
-    /// The etcd-controller then removes that login.
+    /// The ID of the previous login of `spec.etcd.authSecretRef` in the stewards' Secret, once the steward can log in
+    /// without it. The etcd-controller then removes that login.
     #[serde(rename = "supersededLoginID")]
     #[schemars(length(max = 128))]
     pub superseded_login_id: Option<String>,
@@ -218,9 +221,9 @@ pub struct CrashLoop {
     /// Hash of the configuration with which etcd was started last.
     #[schemars(length(max = 128))]
     pub config_hash: String,
-    /// When etcd has crashed last.
+    /// When etcd last crashed.
     pub last_crash_time: Time,
-    /// How etcd has ended, with its last error.
+    /// How etcd exited, with its last error.
     #[schemars(length(max = 2048))]
     pub message: String,
     /// The kind of cause, if it is known.
@@ -379,7 +382,7 @@ pub struct MemberSnapshots {
     pub uncovered_revisions: Option<i64>,
     /// Everything written up to then is in a backup.
     pub covered_until: Option<Time>,
-    /// When the oldest full snapshot was taken that the last garbage collection has kept.
+    /// Time of the oldest full snapshot that the last garbage collection kept.
     pub oldest_full_time: Option<Time>,
 }
 

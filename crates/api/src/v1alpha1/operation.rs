@@ -66,7 +66,7 @@ pub struct LastOperation {
     /// When any of this last changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_update_time: Option<Time>,
-    /// What has been observed, for programs.
+    /// The cause in machine-readable form.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Box<Cause>>,
 }
@@ -92,7 +92,7 @@ pub struct LastError {
     /// When it occurred.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_at: Option<Time>,
-    /// What has been observed, for programs.
+    /// The cause in machine-readable form.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Box<Cause>>,
 }

@@ -17,10 +17,10 @@ use crate::{
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ProofSpec {
-    /// With false, the backups are only proven on request. Default: true.
+    /// If false, test restores run only on request. Default: true.
     pub enabled: Option<bool>,
-    /// When a task `verifyBackups` is created. Each Etcd has a fixed delay of up to an hour. Default: once a week, at the time in
-    /// `status.defaultSchedules`, or else never.
+    /// When a `verifyBackups` task is created. Each Etcd has a fixed delay of up to an hour. Default: once a week, at
+    /// the time in `status.defaultSchedules`, or else never.
     pub schedule: Option<CronSchedule>,
     /// Resources of the Job, which runs an etcd. Default: requests of 100m CPU and 192Mi memory.
     #[schemars(schema_with = "resources")]
@@ -74,7 +74,7 @@ pub struct VerifyBackupsResult {
     /// The store whose backups are restored.
     #[schemars(length(max = 4096))]
     pub store: Option<String>,
-    /// What the cluster has.
+    /// What the running cluster contains.
     pub cluster: Option<KeyspaceHash>,
     /// What etcd serves from the restored data.
     pub restored: Option<KeyspaceHash>,
@@ -104,7 +104,7 @@ pub struct KeyspaceHash {
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupProof {
-    /// That of the last proof. `Damaged`, `Mismatch` and `Refused` stay until a proof refutes them.
+    /// Verdict of the last proof. `Damaged`, `Mismatch` and `Refused` stay until a proof refutes them.
     pub verdict: ProofVerdict,
     /// The verdict in a sentence.
     #[schemars(length(max = 4096))]

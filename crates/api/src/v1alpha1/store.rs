@@ -29,7 +29,7 @@ pub struct SecretReference {
 #[x_kube(
     validation = Rule::new("!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix != '')")
         .field_path(".prefix")
-        .message("set a prefix: backups of two clusters must not lie in the same place"),
+        .message("set a prefix: backups of two clusters must not share a location"),
     validation = Rule::new("!has(self.provider) || self.provider in ['', 'Local', 'local'] || has(self.container)")
         .field_path(".container")
         .message("set the name of the bucket or container"),
@@ -51,15 +51,15 @@ pub struct StoreSpec {
         "must be 3 to 63 letters, digits, dots, dashes or underscores, and start and end with a letter or digit"
     ))]
     pub container: Option<String>,
-    /// URL of the store's API in place of the provider's own, for example of an S3-compatible server. For an identity
-    /// of the pod, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`.
+    /// URL of the store's API in place of the provider's own, for example of an S3-compatible server. With workload
+    /// identity, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 2048))]
     #[x_kube(validation = Rule::new(
         "isURL(self) && url(self).getScheme() in ['http', 'https'] && url(self).getHost() != ''"
     ).message("must be a URL, like https://s3.example.org:9000"))]
     pub endpoint_override: Option<String>,
-    /// Path in the container below which all snapshots are stored. Two clusters must not have the same one.
+    /// Path in the container below which all snapshots are stored. Two clusters must not share it.
     /// Slashes at its start and end are ignored.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 512))]
@@ -87,7 +87,7 @@ pub struct StoreSpec {
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ImmutabilitySpec {
-    /// What has the retention period. Only `bucket`: the whole container, where its owner has set one.
+    /// What the retention period applies to. Only `bucket`: the whole container, if its owner set one.
     pub retention_type: RetentionType,
 }
 

@@ -34,12 +34,12 @@ use crate::{
     namespaced,
     status = "EtcdOpsTaskStatus",
     derive = "PartialEq",
-    doc = "One operation on an etcd cluster or its backups, done once. Removes itself some time after it has ended.",
+    doc = "A one-time operation on an etcd cluster or its backups. The task is deleted some time after it has finished.",
     validation = Rule::new(
         "oldSelf.hasValue() || !has(self.spec.config.etcdCopyBackups) || size(self.metadata.name) <= 56"
     ).optional_old_self(true).message(
-        "the name of a task with etcdCopyBackups must not be longer than 56 characters: the name of the Job is made \
-         of it"
+        "the name of a task with etcdCopyBackups must not be longer than 56 characters: the Job's name is derived \
+         from it"
     ),
     selectable = ".spec.etcdName",
     printcolumn(name = "Type", type_ = "string", json_path = ".status.type"),
@@ -64,7 +64,7 @@ use crate::{
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("self == oldSelf").message(
-        "a task can't be changed: delete it if it hasn't begun, and create a new one"
+        "a task can't be changed: delete it if it hasn't started, and create a new one"
     ),
     validation = Rule::new("has(self.config.etcdCopyBackups) || (has(self.etcdName) && self.etcdName != '')")
         .field_path(".etcdName")
@@ -78,7 +78,7 @@ pub struct EtcdOpsTaskSpec {
     #[serde(default = "default_ttl")]
     #[schemars(range(min = 1))]
     pub ttl_seconds_after_finished: i32,
-    /// Name of the Etcd, in the same namespace. Only `etcdCopyBackups` does without.
+    /// Name of the Etcd, in the same namespace. Optional only for `etcdCopyBackups`.
     #[schemars(length(max = 253))]
     pub etcd_name: Option<String>,
     /// Longest time from the start of the task to its end, in seconds. Default: three hours, and a day for a copy. Snapshots
@@ -89,14 +89,15 @@ pub struct EtcdOpsTaskSpec {
     /// rejected if its namespace has had one with the same name and `etcdName`, and at least this generation. Raise
     /// it to run the task once more. Failed and rejected tasks count too. The ConfigMap `druid-task-intents`
     /// remembers the last 1,500 such tasks of a namespace, and each Etcd its last 100. A task that both have
-    /// forgotten runs again. Default: 1 for a task that gives up data, which is a recovery with a `source`, a rewind or a
-    /// restore of keys with a `consent`, or a snapshot with `acceptFewerKeys`. Other tasks run each time.
+    /// forgotten runs again. Default: 1 for a task that can discard data, which is a recovery with a `source`, a rewind
+    /// or a restore of keys with a `consent`, or a snapshot with `acceptFewerKeys`. Other tasks run each time.
     #[schemars(range(min = 1))]
     pub intent_generation: Option<i64>,
 }
 
 impl EtcdOpsTaskSpec {
-    /// `intentGeneration` with its default. A consent to a loss is given for one occasion, so it holds only once.
+    /// `intentGeneration` with its default. A user agrees to a loss of data for one occasion, so such a task runs only
+    /// once.
     pub fn intent_generation(&self) -> Option<i64> {
         let gives_up_data = self.config.task().is_ok_and(|task| task.gives_up_data());
         self.intent_generation.or_else(|| gives_up_data.then_some(1))
@@ -140,7 +141,7 @@ pub struct EtcdOpsTaskStatus {
     /// The operation of `spec.config`.
     #[serde(rename = "type")]
     pub type_: Option<TaskType>,
-    /// When `state` last changed; the time to live counts from the change to its last.
+    /// When `state` last changed; the time to live counts from the change to a final state.
     pub last_transition_time: Option<Time>,
     /// UID of the Etcd that the task belongs to. It never works on another one of the same name.
     #[serde(rename = "etcdUID")]

@@ -22,10 +22,11 @@ pub const USER_SUFFIX: &str = ".etcduser";
     namespaced,
     status = "EtcdUserStatus",
     derive = "PartialEq",
-    doc = "An application's access to an Etcd. Druid makes a user and a role in etcd, and the Secret `<name>-etcd-user` \
-           with endpoints, CA and credentials. Deleting it ends the access, and deletes no key.",
+    doc = "An application's access to an Etcd. Druid creates a user and a role in etcd, and the Secret \
+         `<name>-etcd-user` with endpoints, CA and credentials. Deleting the EtcdUser ends the access, but deletes \
+         no keys.",
     validation = Rule::new("self.metadata.name.matches('^[-a-z0-9]{1,46}$')").message(
-        "the name must have at most 46 characters, and no dot: the common name of a certificate is made of it"
+        "the name must have at most 46 characters, and no dot: a certificate's common name is derived from it"
     ),
     printcolumn(name = "Etcd", type_ = "string", json_path = ".spec.etcdName"),
     printcolumn(name = "Ready", type_ = "string", json_path = r#".status.conditions[?(@.type=="Ready")].status"#),

@@ -35,7 +35,7 @@ pub struct BackupSpec {
     /// Port of the steward's HTTP API. Default: 8080.
     #[schemars(range(min = 1, max = 65535))]
     pub port: Option<i32>,
-    /// Certificates of the steward's ports. Unset lets Druid make them.
+    /// Certificates of the steward's ports. If unset, Druid issues them.
     pub tls: Option<StewardTlsConfig>,
     /// Image of the steward, also in Jobs. It may be of the previous release. The launcher always comes from the default
     /// image. Default: the operator's.
@@ -60,7 +60,7 @@ pub struct BackupSpec {
     pub scratch_volume: Option<ScratchVolumeSpec>,
     /// When stored snapshots are compacted by a Job, and with which resources.
     pub snapshot_compaction: Option<SnapshotCompactionSpec>,
-    /// When a Job proves that the backups restore, and with which resources.
+    /// Schedule and resources of the Job that test-restores the backups.
     pub proof: Option<ProofSpec>,
     /// When full snapshots are taken. Default: every hour, at the minute in `status.defaultSchedules`, or else at minute 0.
     /// Ranges may wrap, like `22-4`.
@@ -96,11 +96,10 @@ pub struct BackupSpec {
     /// Restores the backups also if etcd's authentication may have been enabled only after their full snapshot.
     /// Anybody can read the data then, until you enable it again. Default: false.
     pub restore_without_authentication: Option<bool>,
-    /// Lets an only member start as an empty cluster if its data is gone and there is no backup. Default: false, it
-    /// waits for a person. It also waits if its data is damaged, or if the store can't be read or lacks backups that
-    /// it had.
+    /// Lets a single member start as an empty cluster if its data is gone and there is no backup. Default: false, it
+    /// waits for you. It also waits if its data is damaged, or if the store can't be read or lacks backups that it had.
     pub start_empty_if_data_lost: Option<bool>,
-    /// Has etcd serve profiling data under `/debug/pprof/` at its client port. Default: false.
+    /// Makes etcd serve profiling data under `/debug/pprof/` at its client port. Default: false.
     pub enable_profiling: Option<bool>,
     /// Longest time that a snapshot may take. Default: 15m.
     pub etcd_snapshot_timeout: Option<GoDuration>,
@@ -110,7 +109,7 @@ pub struct BackupSpec {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "env")]
     pub env: Vec<EnvVar>,
-    /// Where the steward and those Jobs have volumes of `spec.volumes`.
+    /// Where the steward and the backup Jobs mount `spec.volumes`.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "volume_mounts")]
     pub volume_mounts: Vec<VolumeMount>,
@@ -179,7 +178,7 @@ impl SigningSpec {
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EncryptionSpec {
-    /// Secret with files of `age-keygen`. The last entry by name encrypts, and all decrypt.
+    /// Secret with key files from `age-keygen`. The last entry by name encrypts, and all decrypt.
     pub secret_ref: SecretReference,
 }
 

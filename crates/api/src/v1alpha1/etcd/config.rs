@@ -116,9 +116,8 @@ pub struct EtcdConfig {
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["memberName"])
     )]
     pub additional_advertise_peer_urls: Vec<AdditionalAdvertisePeerUrls>,
-    /// How often a member renews its Lease, which says for how long each heartbeat holds: four times as long,
-    /// from 15m on an hour, and never less than a quarter longer than until the next one. A member that dies
-    /// is known to be dead only then. Default: 10s.
+    /// How often a member renews its Lease. The Lease is valid for four times as long, but at most for an hour or 1.25
+    /// periods, whichever is longer. A member that dies counts as dead only when its Lease expires. Default: 10s.
     #[x_kube(validation = rules::at_least_a_second("each heartbeat is a write to the API server"))]
     pub heartbeat_duration: Option<GoDuration>,
     /// Type, labels, annotations and routing of the client Service.
@@ -142,7 +141,7 @@ pub struct EtcdConfig {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "env")]
     pub env: Vec<EnvVar>,
-    /// Where etcd's container has volumes of `spec.volumes`.
+    /// Where etcd's container mounts `spec.volumes`.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "volume_mounts")]
     pub volume_mounts: Vec<VolumeMount>,
@@ -161,7 +160,7 @@ pub struct ClientServiceConfig {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "annotations")]
     pub annotations: BTreeMap<String, String>,
-    /// Labels of the Service. Druid's own win over them.
+    /// Labels of the Service. Druid's own take precedence.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "labels")]
     pub labels: BTreeMap<String, String>,

@@ -32,8 +32,8 @@ pub(super) fn peer_port_is_fixed() -> Rule {
     Rule::new(same_port("etcd.serverPort", 2380))
         .field_path(".etcd.serverPort")
         .message(
-            "can't be changed, since the data of each member has the addresses of the others: create a new Etcd with \
-             this port, and restore a backup there",
+            "can't be changed, since the data of each member contains the addresses of the others: create a new \
+             Etcd with this port, and restore a backup there",
         )
 }
 

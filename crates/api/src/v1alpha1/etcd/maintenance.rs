@@ -11,14 +11,14 @@ use crate::duration::GoDuration;
 pub(super) const MINUTES_PER_DAY: u64 = 24 * 60;
 const SECONDS_PER_DAY: u64 = MINUTES_PER_DAY * 60;
 
-/// When changes may be made that nobody has asked for.
+/// When Druid may make changes on its own.
 #[skip_serializing_none]
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceSpec {
-    /// Each day, pods may be replaced in this time because Druid itself was updated. Without it, they are replaced
-    /// with the next change of the spec, or on request. The defragmentations of `status.defaultSchedules` begin in this
-    /// time too.
+    /// The daily window in which pods may be replaced after an update of Druid. Without it, they are replaced
+    /// with the next change of the spec, or on request. The defragmentations of `status.defaultSchedules` also begin in
+    /// this window.
     pub time_window: Option<TimeWindow>,
     /// If the volume of a member is lost for so long, its PersistentVolumeClaim is deleted, and the member gets a new
     /// volume, while the other members have a quorum. A volume counts as lost if it doesn't exist any more, or if no node

@@ -13,7 +13,7 @@ use crate::{schema::network_peers, tolerant::null_as_default};
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkPolicyConfig {
-    /// Set it to false if policies of your own guard the members. Default: true.
+    /// Set it to false if your own policies protect the members. Default: true.
     pub enabled: Option<bool>,
     /// Who may connect besides the pods in the Etcd's namespace, in the form of a NetworkPolicy's `from`.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]

@@ -30,7 +30,7 @@ pub struct RestoreFromSpec {
 fn has_provider() -> Rule {
     Rule::new("has(self.store.provider) && self.store.provider != ''")
         .field_path(".store.provider")
-        .message("set the provider of the store that has the backups")
+        .message("set the provider of the store that contains the backups")
 }
 
 fn file_has_one_state() -> Rule {

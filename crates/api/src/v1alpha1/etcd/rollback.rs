@@ -17,7 +17,7 @@ pub struct Rollback {
     pub message: String,
     /// The generation of the Etcd that the members were given last.
     pub observed_generation: i64,
-    /// How the member has failed, for programs.
+    /// The failure in machine-readable form.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Box<crate::v1alpha1::Cause>>,
 }

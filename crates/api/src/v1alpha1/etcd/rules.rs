@@ -14,8 +14,8 @@ pub(super) fn name_form() -> Rule {
     Rule::new("oldSelf.hasValue() || self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
         .optional_old_self(true)
         .message(
-            "the name must be of lower-case letters, digits and dashes, start with a letter and not end with a dash: \
-             Services and DNS names are made of it",
+            "the name must consist of lower-case letters, digits and dashes, start with a letter and not end with a \
+             dash: Services and DNS names are derived from it",
         )
 }
 
@@ -24,7 +24,7 @@ pub(super) fn name_length() -> Rule {
         "oldSelf.hasValue() || size(self.metadata.name) <= {MAX_ETCD_NAME}"
     ))
     .optional_old_self(true)
-    .message("the name must not be longer than 52 characters: pods carry it, with a suffix, as a label")
+    .message("the name must not be longer than 52 characters: it becomes part of a pod label")
 }
 
 /// Binds `prefix` to what the names of this Etcd's members begin with. The list serves as a variable, which CEL doesn't
@@ -222,8 +222,8 @@ fn replicas_odd(unless: &str) -> Rule {
     ))
     .field_path(".replicas")
     .message(
-        "must be 0 (hibernated) or an odd number up to 9: one member more than an odd number makes a cluster slower \
-         and survives no more failures",
+        "must be 0 (hibernated) or an odd number up to 9: an even number makes a cluster slower and survives no \
+         more failures",
     )
 }
 
@@ -240,7 +240,7 @@ pub(super) fn window_is_not_empty() -> Rule {
 
 pub(super) fn dns_label() -> Rule {
     Rule::new("self == '' || self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')")
-        .message("must be of lower-case letters, digits and dashes, and not start or end with a dash")
+        .message("must consist of lower-case letters, digits and dashes, and not start or end with a dash")
 }
 
 pub(super) fn retention_of_revisions() -> Rule {
@@ -300,8 +300,8 @@ pub(super) fn certificates_have_a_source() -> Rule {
          || (has(self.tlsCASecretRef) && has(self.serverTLSSecretRef))",
     )
     .message(
-        "set managed: {} to have Druid make the certificates, name an issuer of cert-manager in issuerRef, \
-         or name the Secrets with yours in tlsCASecretRef and serverTLSSecretRef",
+        "set managed: {} to let Druid issue the certificates, name an issuer of cert-manager in issuerRef, or name \
+         your own Secrets in tlsCASecretRef and serverTLSSecretRef",
     )
 }
 
@@ -339,7 +339,7 @@ pub(super) fn existing_cluster_knows_the_ca() -> Rule {
     )
     .field_path(".bootstrapWithExistingCluster")
     .message(
-        "needs certificates of the CA of the existing cluster: name their Secrets in clientUrlTls and peerUrlTls, \
+        "needs certificates from the CA of the existing cluster: name their Secrets in clientUrlTls and peerUrlTls, \
          instead of managed",
     )
 }
@@ -351,7 +351,7 @@ pub(super) fn external_clients_have_tls() -> Rule {
     )
     .field_path(".clientService.type")
     .message(
-        "would open etcd to the outside without TLS: also set clientUrlTls, for example to {managed: {}}",
+        "would expose etcd outside of Kubernetes without TLS: also set clientUrlTls, for example to {managed: {}}",
     )
 }
 
@@ -359,8 +359,8 @@ pub(super) fn authentication_guards_the_peer_port() -> Rule {
     Rule::new("has(self.peerUrlTls) || !has(self.authentication) || !self.authentication")
         .field_path(".authentication")
         .message(
-            "needs TLS between the members, since etcd checks no user at their port: also set peerUrlTls, for example to \
-             {managed: {}}",
+            "needs TLS between the members, since etcd doesn't authenticate users on the peer port: also set \
+             peerUrlTls, for example to {managed: {}}",
         )
 }
 
@@ -376,13 +376,12 @@ pub(super) fn member_ordinal() -> Rule {
 }
 
 pub(super) fn members_unique() -> Rule {
-    Rule::new("self.all(m, self.exists_one(n, n.name == m.name))")
-        .message("the name of each member must be there only once")
+    Rule::new("self.all(m, self.exists_one(n, n.name == m.name))").message("member names must be unique")
 }
 
 pub(super) fn existing_member_name() -> Rule {
     Rule::new("self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')").message(
-        "must be of lower-case letters, digits, dashes and dots, and start and end with a letter or digit",
+        "must consist of lower-case letters, digits, dashes and dots, and start and end with a letter or digit",
     )
 }
 
@@ -403,7 +402,7 @@ pub(super) fn collection_slower_than_deltas() -> Rule {
         is_duration("period")
     ))
     .field_path(".garbageCollectionPeriod")
-    .message("must be longer than deltaSnapshotPeriod: raise the one or lower the other")
+    .message("must be longer than deltaSnapshotPeriod: raise this field or lower that one")
 }
 
 pub(super) fn secondary_copies_a_store() -> Rule {
@@ -412,7 +411,9 @@ pub(super) fn secondary_copies_a_store() -> Rule {
          && has(self.secondary.store.provider) && self.secondary.store.provider != '')",
     )
     .field_path(".secondary")
-    .message("set store.provider and secondary.store.provider: the one is copied to the other")
+    .message(
+        "set store.provider and secondary.store.provider: backups are copied from the first to the second",
+    )
 }
 
 pub(super) fn secondary_is_another_place() -> Rule {
@@ -429,7 +430,7 @@ pub(super) fn secondary_is_another_place() -> Rule {
         fields.join(" || ")
     ))
     .field_path(".secondary.store")
-    .message("must be another place than store: set another container, prefix or endpointOverride")
+    .message("must differ from store: set another container, prefix or endpointOverride")
 }
 
 pub(super) fn signatures_have_a_key() -> Rule {

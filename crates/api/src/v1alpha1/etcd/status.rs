@@ -70,7 +70,7 @@ pub struct EtcdStatus {
     pub intended_members: Vec<IntendedMember>,
     /// The last `spec.replicas` other than 0, with which `druidctl wake` ends a hibernation.
     pub awake_replicas: Option<i32>,
-    /// Set while the members don't have the spec because one of them has failed with it, or while they should go back and can't.
+    /// Set while a change is rolled back because a member failed with it, or should be rolled back but can't be.
     pub rollback: Option<Rollback>,
     /// The EtcdMember objects of this Etcd, in the same namespace.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
@@ -109,13 +109,13 @@ pub struct EtcdStatus {
     pub last_backup_time: Option<Time>,
     /// The newest chain of snapshots.
     pub newest_backups: Option<NewestBackups>,
-    /// What the Secrets of `spec.backup` have now. The conditions on backups compare the newest chain with it.
+    /// What the Secrets of `spec.backup` contain. The conditions on backups compare the newest chain with it.
     pub backup_secrets: Option<BackupSecrets>,
     /// The volumes that the members have. Absent if they aren't known.
     pub volumes: Option<VolumesSummary>,
     /// Whether a majority has served since the cluster was created or woke up.
     pub had_quorum: Option<bool>,
-    /// When the first of the certificates that `TLSReady` is about expires, or has expired.
+    /// The earliest expiry of the certificates that `TLSReady` covers.
     pub certificates_expire_at: Option<Time>,
     /// True while a takeover from etcd-druid needs the annotation `druid.gardener.cloud/allow-etcd-upgrade`.
     pub takeover_awaits_upgrade_consent: Option<bool>,
@@ -126,7 +126,7 @@ pub struct EtcdStatus {
     pub reason: Option<String>,
     /// Set while a task recovers the cluster from the loss of its quorum.
     pub recovery: Option<Recovery>,
-    /// What the last `quorumLossRecovery` without a source has found. The next recovery gives up no later revisions.
+    /// What the last `quorumLossRecovery` without a source has found. The next recovery discards no later revisions.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub known_revisions: Vec<KnownRevision>,
@@ -141,7 +141,7 @@ pub struct EtcdStatus {
     #[schemars(schema_with = "quantity")]
     #[serde(default)]
     pub default_quota: Option<Quantity>,
-    /// The ports without TLS that pods of all namespaces can reach, until `spec.networkPolicy` decides about them.
+    /// The ports without TLS that pods of all namespaces can reach, until `spec.networkPolicy` is set.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 2))]
     pub open_ports: Vec<i32>,
@@ -149,11 +149,11 @@ pub struct EtcdStatus {
     pub defragmentation: Option<AutomaticDefragmentation>,
     /// Whether the backups are proven to restore.
     pub backup_proof: Option<BackupProof>,
-    /// The Secrets that have Druid's finalizer because this Etcd names them, or has its managed CAs in them.
+    /// The Secrets that have Druid's finalizer because this Etcd references them, or they contain its managed CAs.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 253)))]
     pub protected_secrets: Vec<String>,
-    /// With a Local store: the node whose folder has the newest backups. Jobs run there while no member does.
+    /// With a Local store: the node that holds the newest backups. Jobs run there while no member is running.
     #[schemars(length(max = 253))]
     pub local_store_node: Option<String>,
 }

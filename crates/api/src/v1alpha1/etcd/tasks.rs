@@ -27,10 +27,10 @@ pub struct Recovery {
     /// The members that take part. The others are too few for a quorum, and join when they are back.
     #[schemars(length(max = 32), inner(length(max = 253)))]
     pub members: Vec<String>,
-    /// The one among them that makes the new cluster.
+    /// The member that creates the new cluster.
     #[schemars(length(max = 253))]
     pub restoring_member: String,
-    /// Where it gets the data from: `Backup`, or its own volume as a `Survivor`.
+    /// Where the restoring member gets the data: `Backup`, or its own volume as a `Survivor`.
     pub source: RecoverySource,
     /// ID of the cluster that the survivor's data belongs to, in hexadecimal. Empty with `Backup`.
     #[serde(rename = "sourceClusterID")]
@@ -90,7 +90,7 @@ open_enum! {
     }
 }
 
-/// A task with `spec.intentGeneration` that has had its turn.
+/// A remembered task with `spec.intentGeneration`.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskIntent {
@@ -126,7 +126,7 @@ pub struct AutomaticDefragmentation {
     pub message: Option<String>,
     /// Tasks that have failed in a row since the last scheduled time.
     pub failures: Option<i32>,
-    /// Which scheduled time after `lastScheduleTime` has got no task, and why.
+    /// Which scheduled time after `lastScheduleTime` was missed, and why.
     #[schemars(length(max = 1024))]
     pub missed: Option<String>,
 }

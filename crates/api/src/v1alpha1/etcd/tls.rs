@@ -23,7 +23,7 @@ use crate::{
     validation = rules::additional_names_are_issued()
 )]
 pub struct TlsConfig {
-    /// Druid makes the certificates, and renews them. Clients find theirs in the Secret `<etcd>-client-tls`.
+    /// Druid issues and renews the certificates. Clients find theirs in the Secret `<etcd>-client-tls`.
     pub managed: Option<ManagedTls>,
     /// The issuer of cert-manager that signs the certificates. It needs a CA, and clients find their certificate in
     /// the same Secret. The CA should be valid for at least 90 days. Keys are ECDSA, so a role of Vault needs
@@ -97,7 +97,7 @@ pub struct StewardTlsConfig {
     validation = rules::certificates_have_one_source()
 )]
 pub struct PeerTlsConfig {
-    /// Druid makes the certificates, and renews them.
+    /// Druid issues and renews the certificates.
     pub managed: Option<ManagedTls>,
     /// The issuer of cert-manager that signs the certificates. It needs a CA.
     pub issuer_ref: Option<IssuerReference>,

@@ -53,13 +53,13 @@ pub struct Initialization {
 /// Revisions that a rewind or a recovery has given up. Backups that end among them are restored only with consent.
 #[derive(Clone, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 pub struct AbandonedRevisions {
-    /// ID of the cluster that was made without them.
+    /// ID of the cluster that was created without these revisions.
     #[serde(rename = "clusterID")]
     #[schemars(length(max = 16))]
     pub cluster_id: String,
     /// The last revision that this cluster has kept.
     pub after: i64,
-    /// The revision at which it has started.
+    /// The revision at which this cluster started.
     pub before: i64,
 }
 
@@ -83,12 +83,13 @@ pub struct Restoration {
     pub start_time: Option<Time>,
     /// When it ended.
     pub end_time: Option<Time>,
-    /// ID of the etcd cluster that it made, in hexadecimal: the members of the one before it aren't in it.
-    /// With `FromLeader`, it is only set if this member had made the cluster that it rejoins.
+    /// ID of the etcd cluster that the restore created, in hexadecimal. It doesn't include the previous cluster's
+    /// members. With `FromLeader`, only set if this member created the cluster that it rejoins.
     #[serde(rename = "clusterID")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
-    /// IDs of the clusters that members had recorded when that cluster was made. It takes precedence over them.
+    /// IDs of the clusters that members had recorded when the restored cluster was created. The restored cluster takes
+    /// precedence over them.
     #[serde(
         rename = "replacedClusterIDs",
         default,
@@ -97,27 +98,27 @@ pub struct Restoration {
     )]
     #[schemars(length(max = 32), inner(length(max = 16)))]
     pub replaced_cluster_ids: Vec<String>,
-    /// UID of the task that has had it made to recover from the loss of the quorum.
+    /// UID of the task that requested this restore to recover from quorum loss.
     #[serde(rename = "recoveryUID")]
     #[schemars(length(max = 64))]
     pub recovery_uid: Option<String>,
-    /// The full snapshot that it began with.
+    /// The full snapshot that the restore began with.
     #[schemars(length(max = 1024))]
     pub snapshot: Option<String>,
-    /// SHA-256 of that snapshot's object: both that in its manifest and that of the bytes that were read.
+    /// SHA-256 of the full snapshot's object. The snapshot manifest and the bytes that were read agree on it.
     #[serde(rename = "snapshotSHA256")]
     #[schemars(length(max = 64))]
     pub snapshot_sha256: Option<String>,
-    /// How many delta snapshots followed it.
+    /// How many delta snapshots were applied.
     pub deltas: Option<i32>,
-    /// When the last of them was taken. What was written later is lost.
+    /// When the last restored snapshot was taken. Later writes are lost.
     pub covered_until: Option<Time>,
     /// The revision of the state that was restored.
     pub revision: Option<i64>,
-    /// The revision that the restored etcd began with, if it was raised: all before it is compacted, so that
-    /// clients notice. Until this restore succeeds, and with `FromLeader`, it is that of the restore before.
+    /// The revision that the restored etcd began with, if it was raised: earlier revisions are compacted, so that
+    /// clients notice. Until this restore succeeds, and with `FromLeader`, it is the previous restore's value.
     pub raised_to: Option<i64>,
-    /// Keys at that revision, as the restored etcd counts them.
+    /// Keys at the restored revision, as the restored etcd counts them.
     pub keys: Option<i64>,
 }
 

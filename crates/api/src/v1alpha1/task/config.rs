@@ -152,7 +152,7 @@ open_enum! {
     .message("only a full snapshot can be final: set type to full, or remove isFinal"))]
 #[x_kube(validation = Rule::new("self.type != 'delta' || !has(self.acceptFewerKeys) || !self.acceptFewerKeys")
     .field_path(".acceptFewerKeys")
-    .message("only a full snapshot can take the place of what was before: set type to full, or remove acceptFewerKeys"))]
+    .message("only a full snapshot can replace the earlier backups: set type to full, or remove acceptFewerKeys"))]
 pub struct OnDemandSnapshotConfig {
     /// `full` or `delta`.
     #[serde(rename = "type")]
@@ -161,9 +161,8 @@ pub struct OnDemandSnapshotConfig {
     /// the cluster, and fails if anything is written meanwhile. Any later write or full snapshot voids it, also the
     /// one after a restart or an election. Hibernation has none of these limits.
     pub is_final: Option<bool>,
-    /// Lets a full snapshot take the place of the backups before it, however few keys it has: the answer to
-    /// the condition `BackupPlausible` with reason `KeysCollapsed` when the keys were meant to go. Not for
-    /// `delta`.
+    /// Lets a full snapshot replace the earlier backups, however few keys it contains. Use it when the condition
+    /// `BackupPlausible` reports `KeysCollapsed` and the keys were deleted on purpose. Not for `delta`.
     pub accept_fewer_keys: Option<bool>,
     /// Longest time that a delta snapshot may take, in seconds.
     #[serde(default = "default_delta_timeout")]
@@ -199,12 +198,12 @@ open_enum! {
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!has(self.maintenanceType) || (!has(self.etcdCompaction) && !has(self.etcdDefragmentation))")
-        .message("set etcdCompaction and etcdDefragmentation either in maintenanceType or beside it, not in both places"),
+        .message("set etcdCompaction and etcdDefragmentation either in maintenanceType or next to it, not in both places"),
     validation = Rule::new(format!("{} || {}", is_wanted("etcdCompaction"), is_wanted("etcdDefragmentation")))
         .message("nothing to do: set etcdCompaction or etcdDefragmentation to true"),
     validation = Rule::new(
         format!("{} || (!has(self.minReclaimable) && !has(self.minQuotaPercent))", is_wanted("etcdDefragmentation"))
-    ).message("minReclaimable and minQuotaPercent are about defragmentation: set etcdDefragmentation to true")
+    ).message("minReclaimable and minQuotaPercent apply only to defragmentation: set etcdDefragmentation to true")
 )]
 pub struct OnDemandMaintenanceConfig {
     /// Compacts the history up to the revision before the current one.
@@ -272,7 +271,8 @@ pub struct MaintenanceType {
         .message("minRevision needs a source: set source to Backup or Survivor")
 )]
 pub struct QuorumLossRecoveryConfig {
-    /// Where the data comes from: `Backup` or `Survivor`. Choosing one is the consent to lose what it lacks.
+    /// Where the data comes from: `Backup` or `Survivor`. By choosing a source, you agree to lose the writes that it
+    /// lacks.
     pub source: Option<RecoverySource>,
     /// The member whose data is taken with `Survivor`. Default: the one with the highest revision.
     #[schemars(length(max = 253))]
@@ -281,7 +281,8 @@ pub struct QuorumLossRecoveryConfig {
     /// this is the last revision before the gap.
     #[schemars(range(min = 1))]
     pub min_revision: Option<i64>,
-    /// With `Backup`: a copy of the `plan` that an earlier task has offered. Ends without a change if the backups give another.
+    /// With `Backup`: a copy of the `plan` that an earlier task has offered. Ends without a change if the backups now
+    /// result in a different plan.
     pub plan: Option<RestorePlan>,
 }
 

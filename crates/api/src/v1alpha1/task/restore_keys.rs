@@ -21,7 +21,7 @@ use crate::{
     .message("set one of prefix, key and objects"))]
 #[x_kube(validation = Rule::new("has(self.objects) || has(self.at) && (has(self.at.snapshot) || has(self.at.revision) || has(self.at.time))")
     .field_path(".at")
-    .message("say when the keys were right: set snapshot, revision or time"))]
+    .message("choose the state to restore the keys from: set snapshot, revision or time"))]
 #[x_kube(validation = Rule::new("!has(self.objects) || !has(self.exact) || !self.exact")
     .field_path(".exact")
     .message("exact is only for a prefix or a key"))]
@@ -34,7 +34,8 @@ pub struct RestoreKeysConfig {
     pub key: Option<String>,
     /// Objects of a Kubernetes cluster whose API server uses this Etcd.
     pub objects: Option<ObjectSelection>,
-    /// The state to take the keys from. Default, only for `objects`: that of each object just before its last deletion began.
+    /// The state to take the keys from. Optional only with `objects`: each object is then taken from just before its
+    /// last deletion began.
     pub at: Option<RestorePoint>,
     /// Also writes keys that exist with another value. Default: false, only missing keys are written.
     pub overwrite: Option<bool>,
@@ -74,7 +75,7 @@ pub struct KeysPreview {
     #[serde(rename = "clusterID")]
     #[schemars(length(min = 1, max = 16))]
     pub cluster_id: String,
-    /// Its revision at the preview.
+    /// The running cluster's revision at the preview.
     #[schemars(range(min = 1))]
     pub revision: i64,
     /// The revision in the backups that the keys are taken from.
@@ -92,7 +93,7 @@ pub struct KeysPreview {
 pub struct RestoreKeysResult {
     /// What was compared. Copy it into `consent` to have the keys written.
     pub preview: Option<KeysPreview>,
-    /// True if the task has followed `exact`.
+    /// True if the task has applied `exact`.
     pub exact: Option<bool>,
     /// Keys that were missing, and would be written, or were.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
@@ -100,7 +101,7 @@ pub struct RestoreKeysResult {
     /// Keys that had another value, and would be written, or were.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub overwritten: KeyGroup,
-    /// With `exact`: keys that the prefix didn't have at the point, and that would be deleted, or were.
+    /// With `exact`: keys that didn't exist below the prefix at the restore point, and that would be deleted, or were.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub deleted: KeyGroup,
     /// Keys that have the value of the backups already.
@@ -109,8 +110,8 @@ pub struct RestoreKeysResult {
     /// Keys that are left alone with another value, because `overwrite` isn't set.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub different: KeyGroup,
-    /// Keys that are left alone, because they had a lease at the point, or have one now. With `exact`, only those whose
-    /// lease of then has ended, and that are missing.
+    /// Keys that are left alone, because they had a lease at the restore point, or have one now. With `exact`, only
+    /// missing keys whose lease from that time has expired.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub leased: KeyGroup,
     /// Keys that are left alone, because a client has written or deleted them after the preview.
@@ -119,7 +120,8 @@ pub struct RestoreKeysResult {
     /// With `objects`: how many of each kind would be written, or were.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub kinds: BTreeMap<String, i64>,
-    /// With `objects`: those that can't come back as they were. `druidctl objects restore` names them with the cause.
+    /// With `objects`: objects that can't be restored as they were. `druidctl objects restore` names them with the
+    /// cause.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub problems: KeyGroup,
     /// What to know about the backups that were read, for example that they end before the point.
@@ -129,7 +131,7 @@ pub struct RestoreKeysResult {
     /// The snapshot that ends with the state before the first key was written.
     #[schemars(length(max = 253))]
     pub undo_snapshot: Option<String>,
-    /// The revision of that snapshot.
+    /// The revision of `undoSnapshot`.
     pub undo_revision: Option<i64>,
 }
 

@@ -93,7 +93,7 @@ pub struct QuorumLossRecoveryResult {
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub options: Vec<RecoveryOption>,
-    /// What each source had when one was chosen. The task fails rather than give up later revisions.
+    /// The last revision of each source when one was chosen. The task fails rather than discard later revisions.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub known_revisions: Vec<KnownRevision>,
@@ -117,7 +117,7 @@ pub struct RecoveryOption {
     /// The member that survived.
     #[schemars(length(max = 253))]
     pub member: Option<String>,
-    /// The last revision that a recovery from it reaches. Unset if it isn't on offer: the message says why.
+    /// The last revision that a recovery from it reaches. Unset if the source can't be used: the message says why.
     pub revision: Option<i64>,
     /// When that revision was saved, or when the survivor's database was last written.
     pub timestamp: Option<Time>,
@@ -139,7 +139,7 @@ pub struct CopyBackupsResult {
     /// Objects that the target had already.
     #[serde(default, deserialize_with = "null_as_default")]
     pub skipped: i64,
-    /// Those of the copied objects of which the target had other bytes.
+    /// Copied objects that replaced an object with different content in the target.
     #[serde(default, deserialize_with = "null_as_default")]
     pub replaced: i64,
     /// Bytes that were copied.

@@ -15,11 +15,11 @@ use crate::{tolerant::null_as_default, v1alpha1::RestorePoint};
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.to.snapshot) || has(self.to.revision) || has(self.to.time)")
     .field_path(".to")
-    .message("say where to go back to: set snapshot, revision or time"))]
+    .message("choose the state to rewind to: set snapshot, revision or time"))]
 pub struct RewindConfig {
     /// The state to go back to. A time counts in whole seconds.
     pub to: RestorePoint,
-    /// A copy of `status.result.rewind.loss` of an earlier task. This task fails rather than give up anything else.
+    /// A copy of `status.result.rewind.loss` of an earlier task. This task fails rather than discard anything else.
     pub consent: Option<RewindLoss>,
     /// Extends the consent to what clients write after its `lastRevision`, until the members stop. Default: false.
     pub discard_later_writes: Option<bool>,
@@ -43,7 +43,7 @@ pub struct RewindLoss {
     pub last_revision: i64,
     /// The revision of its users and roles, which etcd counts separately.
     pub auth_revision: i64,
-    /// What takes its place. A consent without it is for the plan that its own task rehearses.
+    /// The snapshots to restore in its place. If unset, the consent applies to the plan that this task rehearses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<RestorePlan>,
 }
@@ -70,7 +70,7 @@ pub struct RestorePlan {
 #[derive(Clone, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RewindResult {
-    /// What would be given up, or was.
+    /// The writes that would be discarded, or were.
     pub loss: Option<RewindLoss>,
     /// The number of keys in the earlier state.
     pub keys: Option<i64>,
@@ -85,14 +85,14 @@ pub struct RewindResult {
     #[serde(rename = "clusterID")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
-    /// The member that restores the state, on trial and then for good.
+    /// The member that restores the state, first in the rehearsal and then for real.
     #[schemars(length(max = 253))]
     pub restoring_member: Option<String>,
     /// The members that have shown that they can write to the store. One of them stores `undoSnapshot`.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 253)))]
     pub saving_members: Vec<String>,
-    /// The longest time for which the members are stopped. After it, they start on what they had.
+    /// The longest time for which the members are stopped. After that, they restart with their previous data.
     pub max_outage_seconds: Option<i64>,
     /// When the current step failed for the first time.
     pub failing_since: Option<Time>,
