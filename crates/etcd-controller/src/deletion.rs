@@ -67,7 +67,7 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
 
     if keeps_children(ctx, etcd).await? {
         remove_finalizers(ctx, etcd).await?;
-        info!("deleted; its children stay");
+        info!("deleted the Etcd, and kept the objects that it owned");
         return Ok(Action::await_change());
     }
     if let Some(set) = ctx.caches.stateful_sets.get(&namespace, &name) {
@@ -126,8 +126,8 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
     if etcd.spec.deletes_claims_when_deleted() {
         if let Some(doubt) = doubt_about_backups(ctx.client(), etcd).await? {
             let note = format!(
-                "the PersistentVolumeClaims are kept, because they may have the only copy of the data. Delete them if \
-                 you don't need it. {doubt}"
+                "the PersistentVolumeClaims are kept, because they may contain the only copy of the data. Delete \
+                 them if you don't need the data. {doubt}"
             );
             ctx.operator
                 .events
@@ -138,7 +138,7 @@ pub(crate) async fn finalize(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Action
         }
     }
     remove_finalizers(ctx, etcd).await?;
-    info!("deleted; backups stay");
+    info!("deleted the Etcd, and kept its backups");
     Ok(Action::await_change())
 }
 
@@ -165,7 +165,7 @@ async fn doubt_about_backups(client: &Client, etcd: &Etcd) -> Result<Option<Stri
     }
     let ready = etcd.condition(backup_ready::TYPE);
     if !ready.is_some_and(Condition::is_true) {
-        let cause = ready.map_or("it wasn't reported", |ready| &ready.message);
+        let cause = ready.map_or("the condition was never reported", |ready| &ready.message);
         return Ok(Some(format!("BackupReady wasn't True: {cause}")));
     }
     // An edit just before the deletion may not have reached the condition.

@@ -35,7 +35,7 @@ pub enum PkiError {
     Name(String),
     #[error("the private key belongs to another certificate")]
     KeyMismatch,
-    #[error("the clock is outside of the years that certificates know: {0}")]
+    #[error("the system time is outside the range that certificates support: {0}")]
     Time(#[from] time::error::ComponentRange),
 }
 

@@ -59,7 +59,7 @@ use crate::{
 /// The Scale's selector has a field manager of its own, because it is also written while the rest of the status is
 /// etcd-druid's.
 const SCALE_FIELD_MANAGER: &str = "etcd-controller-scale";
-const AWAITS_CONDITIONS: &str = "the spec is applied, and the conditions don't show that yet";
+const AWAITS_CONDITIONS: &str = "the spec is applied, and the conditions haven't been updated yet";
 
 /// The part of the status that describes the certificates.
 pub(crate) struct TlsStatus {

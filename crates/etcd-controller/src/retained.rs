@@ -68,7 +68,10 @@ async fn restore(ctx: StepContext<'_>, mut etcd: Arc<Etcd>) -> Result<Option<Arc
         };
     }
     if !lost.is_empty() {
-        let (events, note) = (&ctx.operator.events, format!("put back what was removed: {lost}"));
+        let (events, note) = (
+            &ctx.operator.events,
+            format!("restored the labels and annotations that were removed: {lost}"),
+        );
         events.normal(&*etcd, "Reconcile", "MetadataRestored", note).await;
     }
     record(ctx, &etcd, &etcd.metadata_to_retain()).await?;

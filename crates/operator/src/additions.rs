@@ -67,9 +67,7 @@ pub struct ContainerAdditions {
 /// An addition that would break the pod, or have no effect.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdditionError {
-    #[error(
-        "spec.volumes: Druid has a volume {0:?} of its own, or keeps the name for one: choose another name"
-    )]
+    #[error("spec.volumes: Druid uses or reserves the volume name {0:?}: choose another name")]
     Volume(String),
     #[error("{field}.volumeMounts: {path:?} must begin with a slash, and not contain `..`")]
     Path { field: &'static str, path: String },

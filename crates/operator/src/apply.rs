@@ -152,7 +152,7 @@ impl Applier {
             match api.get(&name).await {
                 Ok(stored) => self.writes.record(&stored),
                 Err(error) => {
-                    warn!(%kind, name, %error, "the cache lacks a write, and the object can't be read");
+                    warn!(%kind, name, %error, "the cache lacks a recent write, and reading the object failed");
                 }
             }
         }

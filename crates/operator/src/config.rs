@@ -121,8 +121,8 @@ pub enum ConfigError {
     FeatureGate(String),
     /// The leader could still write when another replica takes over.
     #[error(
-        "leaderElection: leaseDuration ({lease:?}) must be longer than renewDeadline ({renew:?}), that longer than \
-         retryPeriod ({retry:?}), and that longer than 0"
+        "leaderElection: leaseDuration ({lease:?}) must be longer than renewDeadline ({renew:?}), which must be \
+         longer than retryPeriod ({retry:?}), which must be longer than 0"
     )]
     Election {
         lease: std::time::Duration,

@@ -52,7 +52,7 @@ async fn keep_one(context: &Context, own: CustomResourceDefinition) {
         match change {
             Ok(installed) if is_foreign(installed.as_ref()) => {
                 while let Err(error) = replace(&crds, &own, is_foreign).await {
-                    warn!(name, %error, "failed to complete a CRD, retrying");
+                    warn!(name, %error, "failed to add Druid's fields to a CRD, retrying");
                     sleep(RETRY_AFTER).await;
                 }
             }

@@ -30,7 +30,7 @@ pub struct Fence {
 
 /// A write was stopped because another replica may lead by now.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
-#[error("not sent: this replica doesn't hold the leader lease")]
+#[error("request not sent: this replica doesn't hold the leader lease")]
 pub struct Fenced;
 
 impl Fence {

@@ -124,5 +124,5 @@ impl Violations {
 
 /// The profile `restricted` refuses an object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the restricted profile refuses this: {0}. Change it, or ask who has installed Druid to allow it")]
+#[error("the restricted profile refuses this: {0}. Change it, or ask the administrator of Druid to allow it")]
 pub struct Refusal(pub Violations);

@@ -110,7 +110,7 @@ enum DriverError<E: Reason> {
     Reconcile(E),
     #[error("panicked: {0}")]
     Panic(String),
-    #[error("not done within {MAX_DURATION:?}")]
+    #[error("reconcile not done within {MAX_DURATION:?}")]
     Timeout,
     #[error("{0}")]
     Undecodable(String),
@@ -250,7 +250,7 @@ impl<R: Reconciler> Driver<R> {
                 Err(invalid) => {
                     undecodable::report(&self.context, &guard, &invalid.error, R::unknown_if_undecodable)
                         .await
-                        .map_err(request_error("report that it can't be decoded"))?;
+                        .map_err(request_error("report that the object can't be decoded"))?;
                     Err(DriverError::Undecodable(invalid.error.clone()))
                 }
             }

@@ -287,7 +287,7 @@ where
     };
     tokio::select! {
         ended = &mut election => match ended {
-            Ok(Ok(())) => Err(anyhow!("the election ended by itself")),
+            Ok(Ok(())) => Err(anyhow!("the leader election ended unexpectedly")),
             Ok(Err(lost)) => {
                 error!("{lost}");
                 Err(lost.into())

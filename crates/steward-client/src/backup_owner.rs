@@ -41,7 +41,9 @@ impl SnapshotProgress {
                 let error = operation.error.clone().unwrap_or_default();
                 Self::Failed(format!("{}: {}", error.reason, error.message))
             }
-            OperationState::Cancelled => Self::Failed("cancelled at the steward".to_owned()),
+            OperationState::Cancelled => {
+                Self::Failed("the steward's snapshot operation was cancelled".to_owned())
+            }
             OperationState::Running | OperationState::Pending | OperationState::Unspecified => Self::Running,
         }
     }

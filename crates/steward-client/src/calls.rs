@@ -29,7 +29,8 @@ pub trait StewardApi: Debug + Send + Sync {
         snapshot: CreateSnapshotRequest,
     ) -> Result<CheckStoreResponse, StewardError>;
 
-    /// Has the steward list the newest chain. A backup owner that finds a newer full snapshot there goes on from it.
+    /// Has the steward list the newest chain. A backup owner that finds a newer full snapshot there continues from that
+    /// snapshot.
     async fn list_newest(&self, target: &Target) -> Result<(), StewardError>;
 
     /// An operation as it stands.
@@ -111,5 +112,6 @@ pub(crate) fn require_operation(
     target: &Target,
     operation: Option<Operation>,
 ) -> Result<Operation, StewardError> {
-    operation.ok_or_else(|| StewardError::call(target, Status::internal("the answer carries no operation")))
+    operation
+        .ok_or_else(|| StewardError::call(target, Status::internal("the response contains no operation")))
 }

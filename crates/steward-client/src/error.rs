@@ -23,7 +23,7 @@ pub enum StewardError {
         source: tonic::transport::Error,
     },
     /// There is no steward to ask.
-    #[error("the Etcd has no members whose stewards could be asked")]
+    #[error("the Etcd has no members, so there is no steward to ask")]
     NoMembers,
     /// The steward refused, or couldn't be reached.
     #[error("steward {address}: {}", .status.message())]

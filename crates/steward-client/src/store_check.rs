@@ -21,8 +21,8 @@ pub fn stop_limit(db_size_bytes: u64) -> Duration {
     MIN_STOP_LIMIT + Duration::from_secs(db_size_bytes / MIN_BYTES_PER_SECOND)
 }
 
-/// Has one steward show that it could store `snapshot`. Returns the size of its database in bytes, which is 0 if it is
-/// unknown. The error says why the steward can't store a snapshot, or didn't answer.
+/// Asks one steward to check that it could store `snapshot`. Returns the size of its database in bytes, which is 0 if
+/// it is unknown. The error says why the steward can't store a snapshot, or didn't answer.
 pub async fn check_store(
     client: &dyn StewardApi,
     target: &Target,

@@ -103,14 +103,15 @@ pub(crate) async fn renew_managed_tls(
             };
         } else if is_observed(etcd) || protected_secrets::recorded(etcd).contains(&name) {
             let note = format!(
-                "Secret {name} with the managed CAs was lost, so Druid has made new ones: give each client that has a copy \
-                 of its certificates the new ones"
+                "Secret {name} with the managed CAs was lost, so Druid has created new CAs: give the new \
+                 certificates to every client that uses a copy of the old ones"
             );
             context.events.warning(etcd, "Reconcile", "CALost", note).await;
         }
         referenced.secrets.insert(name, secret);
     } else if handling.request.is_some() {
-        let note = "Druid has made no certificate of this Etcd: replace the CA where yours come from";
+        let note = "Druid doesn't manage any certificate of this Etcd, so it can't rotate the CA: replace the CA where \
+             your certificates are issued";
         context.events.warning(etcd, "RotateCA", "NotManaged", note).await;
     }
     if let Some(operation) = handling.clears {

@@ -74,7 +74,7 @@ impl EvictionPermits {
                 let error = error_chain(&error);
                 warn!(
                     error,
-                    "failed to tell autoscalers whether the members' nodes may go"
+                    "failed to tell autoscalers whether the members' nodes may be removed"
                 );
             }
         }

@@ -45,7 +45,10 @@ pub(crate) async fn grant_for_etcd(ctx: StepContext<'_>, etcd: &Etcd) -> Option<
         .apply(ctx.operator, ctx.caches, etcd)
         .await
         .err()?;
-    warn!(error = error_chain(&error), "failed to grant what the Jobs need");
+    warn!(
+        error = error_chain(&error),
+        "failed to grant the permissions that the Jobs need"
+    );
     Some(RETRY_AFTER)
 }
 

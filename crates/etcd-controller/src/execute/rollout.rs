@@ -157,10 +157,13 @@ impl Rollouts {
             Progress::Preparing(_) => Reach::BrokenPods,
             _ => Reach::AllPods,
         };
-        let failure = |error: &ReconcileError| Obstacle::failure("outdated pods aren't replaced", error);
+        let failure = |error: &ReconcileError| Obstacle::failure("outdated pods can't be replaced", error);
         let attempt = match Box::pin(take_step(ctx, &self.slots, etcd, outdated, reach)).await {
             Err(error @ ReconcileError::Steward(_)) => {
-                info!(error = error_chain(&error), "a rollout waits for a steward");
+                info!(
+                    error = error_chain(&error),
+                    "the rollout is waiting for a steward"
+                );
                 Ok(Attempt::Blocked(failure(&error), POLL_INTERVAL))
             }
             attempt => attempt,
@@ -174,7 +177,7 @@ impl Rollouts {
         // This runs even if the step has failed: the rollout may be waiting for the member whose volume is lost.
         let volume = replace_lost_volume(ctx, etcd).await;
         let obstacle = match &volume {
-            Err(error) => Some(Obstacle::failure("a lost volume isn't replaced", error)),
+            Err(error) => Some(Obstacle::failure("a lost volume can't be replaced", error)),
             Ok(_) => obstacle,
         };
         let meanwhile = obstacle.as_ref().and_then(|obstacle| obstacle.meanwhile.clone());

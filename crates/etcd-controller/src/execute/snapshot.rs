@@ -185,7 +185,7 @@ pub(crate) fn while_snapshot_runs(ctx: StepContext<'_>, etcd: &Etcd, description
     if ctx.attempts.awaits_store(&uid) {
         // Only new pods have the credentials of another store.
         Progress::UnderWay(format!(
-            "{description}. This waits until the members have the store that the spec names, and its keys"
+            "{description}. Waiting until the members use the backup store and the keys in the spec"
         ))
     } else if ctx.attempts.failures(&uid) > 0 {
         // After a failure, the rollout may bring the change that repairs the backups.

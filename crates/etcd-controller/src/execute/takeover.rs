@@ -55,8 +55,8 @@ use crate::{
     },
 };
 
-const TAKING_OVER: &str = "Druid's pods replace those of etcd-druid, one at a time";
-const HANDING_BACK: &str = "etcd-druid's pods replace those of Druid, one at a time";
+const TAKING_OVER: &str = "Druid's pods are replacing those of etcd-druid, one at a time";
+const HANDING_BACK: &str = "etcd-druid's pods are replacing those of Druid, one at a time";
 
 /// What Druid records in a member's Lease. A hand-back removes it, because it would be stale at the next takeover.
 const LEASE_ANNOTATIONS: [&str; 4] = [

@@ -281,19 +281,20 @@ impl fmt::Display for Rotation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.step {
             RotationStep::Refused => {
-                "the certificates in the spec don't fit, so the members keep the old ones, and trust the old CA too. See \
-                 the condition TLSReady"
+                "the certificates in the spec can't be used, so the members keep the old ones, and still trust the \
+                 old CA. See the condition TLSReady"
             }
             RotationStep::Trust => {
-                "the members load the new CA. Until all have it, they keep their certificates and the old CA"
+                "the members are loading the new CA. Until all have loaded it, they keep their certificates and the \
+                 old CA"
             }
             RotationStep::Replace => {
-                "the members get their new certificates. Until all have them, they trust the old CA too"
+                "the members are getting their new certificates. Until all have them, they also trust the old CA"
             }
-            RotationStep::Load => "the members load the CAs that the spec names",
+            RotationStep::Load => "the members are loading the CAs that the spec names",
         })?;
         if self.step != RotationStep::Refused && !self.waits_for.is_empty() {
-            write!(f, ". This waits for {}", self.waits_for.join(", "))?;
+            write!(f, ". Waiting for {}", self.waits_for.join(", "))?;
         }
         Ok(())
     }
@@ -308,7 +309,7 @@ impl Tls {
             _ => "disabled: first, all members serve without TLS, and keep their certificates",
         };
         Some(format!(
-            "TLS between the peers is being {step}. They restart their etcd one after the other"
+            "TLS between the peers is being {step}. The members restart etcd one at a time"
         ))
     }
 

@@ -64,9 +64,12 @@ fn parse(kind: Kind, value: &str) -> Result<Value, OptionError> {
             let nanoseconds = duration.and_then(|duration| u64::try_from(duration.as_nanos()).ok());
             (nanoseconds.map(Value::from), "a duration like 5m")
         }
-        Kind::Integer => (value.parse::<u64>().ok().map(Value::from), "a number from 0 on"),
+        Kind::Integer => (
+            value.parse::<u64>().ok().map(Value::from),
+            "a non-negative integer",
+        ),
         Kind::List => (Some(value.split(',').map(str::trim).collect()), "a list"),
-        Kind::Text => (Some(Value::from(value)), "a text"),
+        Kind::Text => (Some(Value::from(value)), "a string"),
     };
     parsed.ok_or_else(|| OptionError::Value {
         value: value.to_owned(),

@@ -19,9 +19,10 @@ pub(crate) enum Isolation<'a> {
     /// The ports without TLS are closed to other namespaces.
     PortsWithoutTls,
     /// The cluster may have had clients or members in other namespaces before Druid could close its ports, and nobody
-    /// has decided about them since.
+    /// has set `spec.networkPolicy` since.
     Open,
-    /// Policies of others guard the members. One of Druid's would admit more than those do, because policies add up.
+    /// Other NetworkPolicies protect the members. Adding Druid's would admit more traffic, because policies are
+    /// additive.
     LeftToOthers,
 }
 
@@ -40,7 +41,7 @@ impl<'a> Isolation<'a> {
 
 /// The ports that [`Isolation::PortsWithoutTls`] closes next, after the `applied` policy.
 ///
-/// A closed port opens only when all `members` serve it with TLS. An open port for peers stays so while the cluster has
+/// A closed port opens only when all `members` serve it with TLS. An open peer port stays open while the cluster has
 /// members elsewhere: nobody knows the addresses from which they connect, and the quorum may depend on them.
 pub(crate) fn ports_to_close(
     etcd: &Etcd,

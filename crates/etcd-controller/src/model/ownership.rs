@@ -14,8 +14,8 @@ use operator::{apply::APPLIED_HASH, children::controller_of};
 /// An object doesn't belong to the Etcd, so nothing of it may be changed.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{kind} {name} isn't this {owner}'s: {cause}. Nothing of it is changed: delete it or rename it, or create the \
-     {owner} with another name"
+    "{kind} {name} doesn't belong to this {owner}: {cause}. Druid leaves it unchanged: delete or rename it, or \
+     create the {owner} with another name"
 )]
 pub struct NotOwned {
     kind: String,
@@ -56,7 +56,7 @@ pub(crate) fn ownership<K: Resource<DynamicType = ()>>(
         ))),
         (None, _) if same_labels(existing.meta(), wanted.meta()) => Ok(Ownership::Current),
         (None, _) => Err(not_owned(
-            "it has no owner, and not the labels of this Etcd's objects".to_owned(),
+            "it has no owner, and lacks the labels of this Etcd's objects".to_owned(),
         )),
     }
 }
@@ -79,8 +79,8 @@ fn has_labels_of(object: &impl Resource, etcd: &Etcd) -> bool {
 /// A claim has the name of a member's claim, but the Etcd's StatefulSet hasn't created it.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "PersistentVolumeClaim {name} isn't this Etcd's, so it is neither enlarged nor deleted. If no other application \
-     needs it, give it the labels {labels}"
+    "PersistentVolumeClaim {name} doesn't belong to this Etcd, so it is neither enlarged nor deleted. If no other \
+     application needs it, give it the labels {labels}"
 )]
 pub struct ForeignClaim {
     name: String,
@@ -194,7 +194,7 @@ mod tests {
                 assert!(
                     error
                         .to_string()
-                        .starts_with("ServiceAccount main isn't this Etcd's"),
+                        .starts_with("ServiceAccount main doesn't belong to this Etcd"),
                     "{error}"
                 );
             }

@@ -254,8 +254,8 @@ fn overdue_deletion(claim: &PersistentVolumeClaim, pod: &str, now: Timestamp) ->
     has_lasted(claim.metadata.deletion_timestamp.as_ref(), CLAIM_DELETION_TIME, now).then(|| Blockage {
         code: member_fault::POD_NOT_CREATED,
         description: format!(
-            "pod {pod} can't be created before PersistentVolumeClaim {} is gone: delete other pods that use it, or \
-             have its finalizers removed ({})",
+            "pod {pod} can't be created until PersistentVolumeClaim {} is gone: delete other pods that use the \
+             claim, or get its finalizers removed ({})",
             claim.name_any(),
             claim.finalizers().join(", ")
         ),

@@ -71,7 +71,7 @@ impl UpdateHalt {
         let mut suspects = self.suspects.lock().await;
         let found = api(context).get_opt(UPDATE_HALT).await;
         let data = found
-            .map_err(request_error("read the halt of updates"))?
+            .map_err(request_error("check whether the update of Druid is halted"))?
             .and_then(|halt| halt.data);
         let own = data.filter(|data| data.get("update").is_some_and(|halted| halted == update));
         if own.is_some() {
@@ -118,7 +118,7 @@ impl UpdateHalt {
             if let Err(error) = self.read(&context, &update).await {
                 warn!(
                     error = error_chain(&error),
-                    "the update stays halted, or goes on, as before"
+                    "failed to check whether the update of Druid is halted, keeping the last known state"
                 );
             }
         }

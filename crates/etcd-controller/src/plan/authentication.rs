@@ -54,14 +54,14 @@ fn switch(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Option<Progress> {
         let is_forgotten = etcd.spec.etcd.auth_secret_ref.is_none() && states.any(is_enabled);
         return is_forgotten.then(|| Progress::Blocked {
             code: "AuthenticationUnset",
-            description: "the data has authentication on, and a member with a new volume couldn't join: set \
-                          spec.etcd.authentication to true or false"
+            description: "authentication is enabled in etcd's data but unset in the spec, so a member with a new volume \
+                 couldn't join: set spec.etcd.authentication to true or false"
                 .to_owned(),
         });
     };
     let is_switched = members.is_empty() || states.any(|status| is_enabled(status) == wanted);
     let step = if wanted {
-        "on, once all stewards have their password, and the cluster has no foreign voters"
+        "on, once all stewards have their password, and the cluster has no voters outside this Etcd"
     } else {
         "off"
     };

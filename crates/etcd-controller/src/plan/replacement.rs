@@ -82,7 +82,7 @@ impl<'a> Replacement<'a> {
         }
         this.obstacle = this.fit.clone();
         if this.awaits_downgrade {
-            let text = "volumes are replaced when all members have gone back to the earlier version of etcd";
+            let text = "volumes will be replaced when all members have been downgraded to the earlier version of etcd";
             this.obstacle = this.obstacle.and(Progress::WaitingForMembers(text.to_owned()));
         }
         this
@@ -219,7 +219,7 @@ impl<'a> Replacement<'a> {
                 Action::ReplaceVolume(ordinal)
             } else {
                 Action::Wait(Progress::Preparing(format!(
-                    "member {name} is to get a new volume"
+                    "member {name} is about to get a new volume"
                 )))
             });
         }
@@ -233,7 +233,7 @@ impl<'a> Replacement<'a> {
         }
         let text = if !names.is_empty() {
             format!(
-                "the members get new volumes one after the other. Still to go: {}",
+                "the members are getting new volumes, one at a time. Remaining: {}",
                 names.join(", ")
             )
         } else if self.has_spare() && self.ready_first_pod().is_some() {
@@ -241,7 +241,7 @@ impl<'a> Replacement<'a> {
             return Some(Action::Wait(Progress::UnderWay(text)));
         } else if self.has_spare() {
             format!(
-                "a spare member stands in until {} serves",
+                "a spare member stands in until {} is serving",
                 self.cluster.member_name(0)
             )
         } else if self.cluster.wanted_replicas > 0
@@ -249,7 +249,7 @@ impl<'a> Replacement<'a> {
             && self.claims().any(|(_, found)| self.keeps_mark(found))
         {
             // The marks are removed in the next reconcile, which only lists the claims while the edit is unfinished.
-            let text = "the StatefulSet is created again with the volumes that the members have".to_owned();
+            let text = "the StatefulSet is being recreated to match the members' current volumes".to_owned();
             return Some(Action::Wait(Progress::UnderWay(text)));
         } else {
             let is_reported = self.is_too_small() && self.cluster.wanted_replicas > 0;
@@ -280,7 +280,7 @@ fn check_fit(seen: &Observed<'_>, cluster: &ValidatedCluster) -> Progress {
         }),
         (_, Some((Some(_), _))) => Progress::Done,
         (_, unknown) => Progress::WaitingForMembers(format!(
-            "the volumes shrink when {} has reported the size of its database",
+            "the volumes will shrink when {} has reported the size of its database",
             unknown.map_or_else(|| cluster.member_name(0), |(_, member)| member)
         )),
     }

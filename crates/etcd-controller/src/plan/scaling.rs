@@ -66,7 +66,7 @@ pub(super) fn scale(
             layout.replicas = if precondition.is_some() { present } else { replicas };
             Some(Action::Wait(match precondition {
                 Some(precondition) => {
-                    Progress::WaitingForMembers(format!("members are added when {precondition}"))
+                    Progress::WaitingForMembers(format!("members will be added when {precondition}"))
                 }
                 None => progress_with(size, replicas),
             }))
@@ -98,12 +98,12 @@ fn unmet_precondition(
     // A new member would get a volume that has to be replaced at once. One that is only too small can be enlarged in
     // place.
     if created.class != wanted.class || created.capacity > wanted.capacity {
-        return Some("the StatefulSet creates the volumes that the spec wants");
+        return Some("the StatefulSet uses the volume settings in the spec");
     }
     // An etcd can't join a cluster of a later version, and a member that doesn't answer would keep the cluster from
     // converting its data for the downgrade.
     version::is_any_ahead_of(seen, &layout.etcd_image)
-        .then_some("all others have gone back to the earlier version of etcd")
+        .then_some("all existing members have been downgraded to the earlier version of etcd")
 }
 
 /// Collects the numbers of members on which [`next_step`] decides.
@@ -143,11 +143,15 @@ fn remove_last(
     layout.leaving = Some(ordinal);
     if ordinal < size.running && !seen.is_ordered_to_leave(&name) {
         // The member has a pod, and its steward would have it rejoin. `layout.leaving` writes the order first.
-        let text = format!("member {name} is to leave the cluster");
+        let text = format!("member {name} is about to leave the cluster");
         return Action::Wait(scaling_in(size, size.running, text));
     }
     let has_pod = cluster.applied.as_ref().is_some_and(|set| has_pod(set, ordinal));
-    let pod = if has_pod { ", and its pod terminates" } else { "" };
+    let pod = if has_pod {
+        ", and its pod is terminating"
+    } else {
+        ""
+    };
     let text = format!("member {name} has left the cluster{pod}");
     let is_spare = seen.claim(ordinal).and_then(Mark::of) == Some(Mark::Spare);
     Action::RemoveMember {
@@ -173,15 +177,16 @@ fn progress_with(size: Size, replicas: u32) -> Progress {
     if replicas == size.wanted {
         Progress::Done
     } else if size.has_formed {
-        let text = format!("the cluster wakes up with its {replicas} members, before it is scaled in");
+        let text =
+            format!("the cluster is waking up at its previous size of {replicas}, before it is scaled in");
         scaling_in(size, replicas, text)
     } else if replicas == 0 {
         Progress::WaitingForMembers(
-            "the members haven't formed a cluster yet, and start over when all pods are gone".to_owned(),
+            "the members haven't formed a cluster yet, and will start over when all pods are gone".to_owned(),
         )
     } else {
         Progress::WaitingForMembers(format!(
-            "the first {replicas} members form the cluster, before it is scaled out to {}",
+            "the cluster is forming at a size of {replicas}, before it is scaled out to {}",
             size.wanted
         ))
     }

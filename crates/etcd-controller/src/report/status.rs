@@ -69,7 +69,8 @@ pub(crate) enum ReconcileOutcome {
     RolloutBlocked(Blockage),
     /// The spec must not be reconciled now, and no error is left of the rollout.
     RolloutResumed,
-    /// The API server has throttled a request. With the code and the description of an error once that has lasted.
+    /// The API server has throttled a request. Contains an error's code and description once the throttling has lasted
+    /// too long.
     Throttled(Option<Blockage>),
     Failed {
         /// The reason of the error.

@@ -51,7 +51,8 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
     if let Some((quota, _)) = quota.zip(room).filter(|(quota, room)| quota > room) {
         let advised = from_bytes(EtcdSpec::advised_storage_capacity(quota)).0;
         warnings.push(format!(
-            "spec.etcd.quota doesn't fit the volumes beside etcd's write-ahead log: set spec.storageCapacity to {advised}"
+            "a database of spec.etcd.quota doesn't fit on the volumes together with etcd's write-ahead log: set \
+             spec.storageCapacity to {advised}"
         ));
     }
     if spec
@@ -68,18 +69,17 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
              with more than {MAX_LISTED_OBJECTS}: shorten it, or lengthen spec.backup.deltaSnapshotPeriod"
         ));
     }
-    // The API server refuses the next two, but not in an Etcd that has them already.
+    // The API server refuses the next two settings, except in an Etcd that already contains them.
     let service = spec.etcd.client_service.as_ref();
     if service.and_then(ClientServiceConfig::external_type).is_some() && spec.etcd.client_url_tls.is_none() {
         warnings.push(
-            "spec.etcd.clientService.type opens etcd to the outside without TLS: set spec.etcd.clientUrlTls"
+            "spec.etcd.clientService.type exposes etcd outside of Kubernetes without TLS: set spec.etcd.clientUrlTls"
                 .to_owned(),
         );
     }
     if spec.etcd.authentication == Some(true) && spec.etcd.peer_url_tls.is_none() {
         warnings.push(
-            "spec.etcd.authentication doesn't protect the port for peers: set spec.etcd.peerUrlTls"
-                .to_owned(),
+            "spec.etcd.authentication doesn't protect the peer port: set spec.etcd.peerUrlTls".to_owned(),
         );
     }
     warnings
@@ -99,8 +99,8 @@ pub(super) fn untested_version(image: &str) -> Option<String> {
     let release = EtcdVersion::of_image(image)?.release();
     (release > newest).then(|| {
         format!(
-            "etcd {release} is newer than {newest}, the last version that this Druid is tested with: update Druid, or \
-             set spec.etcd.image to a tested version"
+            "etcd {release} is newer than {newest}, the newest version that this release of Druid is tested with: \
+             update Druid, or set spec.etcd.image to a tested version"
         )
     })
 }

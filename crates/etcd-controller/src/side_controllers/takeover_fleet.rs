@@ -46,12 +46,17 @@ pub(crate) async fn switch_all(context: Context, caches: Caches, to: Operator, l
             )
             .await
             {
-                Ok(()) => info!(namespace, name, ?to, "it is the turn of a cluster to move"),
+                Ok(()) => info!(
+                    namespace,
+                    name,
+                    ?to,
+                    "labelled an Etcd to move it to the other operator"
+                ),
                 Err(error) => warn!(
                     namespace,
                     name,
                     error = error_chain(&error),
-                    "a cluster can't move yet"
+                    "failed to label an Etcd to move it to the other operator"
                 ),
             }
         }

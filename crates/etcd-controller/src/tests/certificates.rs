@@ -141,7 +141,7 @@ async fn ca_and_certificate_are_replaced_in_one_edit() {
             let (reason, message) = tls_ready(&server);
             assert_eq!(reason, "CertificatesRotating");
             assert!(
-                message.contains("load the new CA") && message.contains("main-2"),
+                message.contains("loading the new CA") && message.contains("main-2"),
                 "{message}"
             );
             reconcile(&server, "main", Config::default()).await.unwrap();
@@ -151,7 +151,7 @@ async fn ca_and_certificate_are_replaced_in_one_edit() {
         reconcile(&server, "main", Config::default()).await.unwrap();
         assert_eq!(applied(&server, certificate), Some(certified.certificate.clone()));
         assert!(applied(&server, ca).unwrap().contains(pem(&old).trim()));
-        assert!(tls_ready(&server).1.contains("get their new certificates"));
+        assert!(tls_ready(&server).1.contains("getting their new certificates"));
 
         follow(&server, &[0, 1, 2]);
         reconcile(&server, "main", Config::default()).await.unwrap();

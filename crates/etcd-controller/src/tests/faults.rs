@@ -218,7 +218,7 @@ async fn a_claim_that_terminates_is_only_a_fault_if_that_lasts() {
     delete_at(json!(service::clock::now()));
     assert_eq!(error_codes(&server).await, [""; 0]);
     delete_at(json!(LONG_AGO));
-    assert_reported(&server, "PodNotCreated", "delete other pods that use it").await;
+    assert_reported(&server, "PodNotCreated", "delete other pods that use the claim").await;
 }
 
 /// The pod isn't ready from the stop for a rewind until its member has joined.

@@ -188,7 +188,7 @@ async fn the_final_snapshot_is_taken_in_the_store_that_the_spec_names() {
     assert_eq!(replicas(&server), 3);
     let (state, description) = last_operation(&server);
     assert_eq!(state, "Processing");
-    assert!(description.contains("have the store"), "{description}");
+    assert!(description.contains("use the backup store"), "{description}");
 
     let updated = Arc::default();
     for _ in 0..2 {

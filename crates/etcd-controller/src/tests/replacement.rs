@@ -229,7 +229,7 @@ async fn a_class_without_volumes_costs_no_member_and_can_be_taken_back_or_correc
 #[tokio::test]
 async fn volumes_only_shrink_if_the_data_is_known_to_fit() {
     for (db_size, state, text, new_size) in [
-        (Some("1600Mi"), "Error", "has 1600Mi, and doesn't fit", "8Gi"),
+        (Some("1600Mi"), "Error", "is 1600Mi, and doesn't fit", "8Gi"),
         (None, "Processing", "when main-0 has reported the size", "2Gi"),
     ] {
         let cluster = Cluster {
@@ -296,7 +296,7 @@ async fn a_member_loses_its_turn_if_the_data_outgrows_the_new_size() {
     cluster.run(2).await;
     assert_eq!(cluster.claims(), ["old 8Gi outdated"; 3]);
     let last = last_operation(&cluster.server);
-    assert!(last.1.contains("has 1600Mi, and doesn't fit"), "{last:?}");
+    assert!(last.1.contains("is 1600Mi, and doesn't fit"), "{last:?}");
 }
 
 /// A recovery waits until all members have joined, and the spec waits for the recovery.

@@ -332,7 +332,7 @@ async fn a_cluster_is_scaled_out_after_it_has_formed() {
     assert_eq!(replicas(&server), 3);
     let (state, description) = last_operation(&server);
     assert_eq!(state, "Processing");
-    assert!(description.contains("form the cluster"), "{description}");
+    assert!(description.contains("the cluster is forming"), "{description}");
     let config: ConfigMap = server.get("main-config").unwrap();
     let text = &config.data.unwrap()["etcd-main-0.yaml"];
     assert!(text.contains("main-2") && !text.contains("main-3"), "{text}");

@@ -94,15 +94,18 @@ async fn autoscalers_get_a_selector_whichever_operator_runs_the_cluster() {
 async fn obstacles_are_named_and_prevent_all_writes() {
     let fresh = json!([{"type": "Ready", "status": "True", "lastUpdateTime": Timestamp::now()}]);
     for (patch, text) in [
-        (json!({"spec": {"runAsRoot": true}}), "another store or user"),
-        (json!({"status": {"conditions": fresh}}), "scale it to 0"),
+        (
+            json!({"spec": {"runAsRoot": true}}),
+            "a different backup store or user",
+        ),
+        (json!({"status": {"conditions": fresh}}), "scale etcd-druid to 0"),
         (
             json!({"metadata": {"annotations": {annotation::SUSPEND_SPEC_RECONCILE: ""}}}),
             "suspended",
         ),
         (
             json!({"spec": {"etcd": {"peerUrlTls": tls()}}}),
-            "other ports or certificates",
+            "different ports or certificates",
         ),
         (
             json!({"spec": {"etcd": {"image": "etcd:3.6"}}}),

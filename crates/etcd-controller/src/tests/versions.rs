@@ -87,7 +87,10 @@ async fn a_snapshot_is_stored_before_the_members_change() {
         assert_eq!(image(&server), "etcd:3.5.30");
         let (state, description, target) = progress(&server);
         assert_eq!(state, "Processing");
-        assert!(description.contains("a full snapshot is taken"), "{description}");
+        assert!(
+            description.contains("a full snapshot is being taken"),
+            "{description}"
+        );
         assert_eq!(target.as_deref(), Some("3.6.16"));
     }
 
@@ -166,7 +169,7 @@ async fn members_go_back_after_their_data_is_converted() {
     want(&server, "3.5.30");
     roll(&server, &stewards).await;
     assert_eq!(image(&server), "etcd:3.6.16");
-    assert!(progress(&server).1.contains("converts the data of main-1"));
+    assert!(progress(&server).1.contains("is converting the data of main-1"));
 
     // The user changes his mind, and the members report the downgrade.
     want(&server, "3.6.16");

@@ -135,7 +135,7 @@ fn review_spec<'a>(
     {
         review.refuse(
             "spec.backup.tls.allowedClientNames",
-            "without names, each certificate of the CA may remove members",
+            "without a list of names, any client with a certificate from this CA may remove members",
         );
     }
     if is_switching && !context.policy.takeovers {
@@ -234,7 +234,7 @@ fn review_etcd_options(review: &mut Review<'_>, config: &EtcdConfig, cluster_dom
             "max-request-bytes" if value.parse::<u64>().is_ok_and(|bytes| bytes > MAX_REQUEST_BYTES) => {
                 review.refuse(
                     &field,
-                    format!("a delta snapshot holds no write of more than {MAX_REQUEST_BYTES} bytes"),
+                    format!("a delta snapshot can't hold a write of more than {MAX_REQUEST_BYTES} bytes"),
                 );
             }
             "distributed-tracing-address" => review_address(review, &field, value, cluster_domain),

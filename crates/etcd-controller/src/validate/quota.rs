@@ -90,7 +90,7 @@ mod tests {
             let error = result.err().map(|error| error.to_string());
             assert_eq!(error.is_some(), is_refused, "{applied} {db_sizes:?} {wanted}");
             if let Some(error) = error {
-                assert!(error.contains("main-1 has 50Mi"), "{error}");
+                assert!(error.contains("main-1 is 50Mi"), "{error}");
             }
         }
         assert!(

@@ -52,8 +52,8 @@ pub(crate) fn check_change(running: &MemberVersions, wanted: EtcdVersion) -> Res
         && let Some(first) = is_too_early(lowest)
     {
         return refuse(format!(
-            "update to etcd {first} or newer first, because earlier ones damage the list of members, or don't work \
-             together with {}",
+            "update to etcd {first} or newer first, because earlier versions damage the list of members, or don't \
+             work together with {}",
             wanted.release()
         ));
     }
@@ -62,7 +62,7 @@ pub(crate) fn check_change(running: &MemberVersions, wanted: EtcdVersion) -> Res
             return refuse("its data can't be converted for an earlier version".to_owned());
         }
         if wanted.next_release() < highest.release() {
-            return refuse("go back by one minor version at a time".to_owned());
+            return refuse("downgrade by one minor version at a time".to_owned());
         }
         if let Some(first) = is_too_early(wanted) {
             return refuse(format!(

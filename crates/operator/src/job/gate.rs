@@ -32,8 +32,8 @@ pub enum JobError {
     #[error(transparent)]
     Policy(#[from] Refusal),
     #[error(
-        "ServiceAccount {0} isn't Druid's, so no Job runs as it. If it was prepared for this, annotate it with \
-         druid.gardener.cloud/prepared=true"
+        "ServiceAccount {0} wasn't created by Druid, so no Job uses it. If it was prepared for Druid's Jobs, \
+         annotate it with druid.gardener.cloud/prepared=true"
     )]
     ForeignAccount(String),
     #[error("ServiceAccount {0} doesn't exist yet: see the status of the Etcd")]

@@ -19,7 +19,8 @@ use crate::{
 
 impl StewardJob {
     /// The Job runs the `default_image` unless the Etcd names its own image of the steward. Retention always runs the
-    /// default one: it works on hibernated Etcds, whose pinned steward may be outdated, and delete by other defaults.
+    /// default one: it works on hibernated Etcds, whose pinned steward may be outdated and use other defaults for
+    /// retention.
     pub fn of_etcd(
         command: &Command,
         etcd: &Etcd,

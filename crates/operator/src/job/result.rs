@@ -153,7 +153,7 @@ fn missed_deadline(job: &Job, failed: &JobCondition, pod: Option<&Pod>, end: Tim
     let exited = pod.and_then(|pod| terminated_state(job, pod)?.finished_at.as_ref());
     let was_stopped_after_exit = limit == STOP_DEADLINE && exited.is_some_and(|exited| exited.0 <= end);
     (failed.reason.as_deref() == Some("DeadlineExceeded") && !was_stopped_after_exit).then(|| {
-        let message = format!("the Job wasn't done within {limit} seconds");
+        let message = format!("the Job didn't finish within {limit} seconds");
         JobResult::new(condition::DEADLINE_EXCEEDED, "deadlineExceeded", message, end)
     })
 }

@@ -145,7 +145,7 @@ impl JobRunner {
             .take(&self.context, &job.namespace_any(), component)
             .await?
         else {
-            tracing::info!(component, "a Job waits for others in its namespace");
+            tracing::info!(component, "a Job is waiting for other Jobs in its namespace");
             return Ok(Start::Queued);
         };
         if let Some(predecessor) = predecessor {

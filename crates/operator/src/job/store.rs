@@ -70,7 +70,7 @@ impl<'a> JobStore<'a> {
             secret = api.get(name).await;
         }
         let action =
-            format!("read Secret {name} of the store, with the right that the etcd-controller grants");
+            format!("read the store's Secret {name} (the etcd-controller grants the permission for this)");
         let secret = secret.map_err(request_error(action))?;
         let path = secret.data.and_then(|mut data| data.remove("hostPath"));
         // The default folder is no substitute for an unreadable name, because it may contain other backups.

@@ -153,7 +153,7 @@ impl<'a> Review<'a> {
                 .map(|root| Path::new(root).join(namespace));
             if path.file_name().is_none() || !own.any(|own| path.parent() == Some(own.as_path())) {
                 let cause = format!(
-                    "the folder {:.256} isn't this namespace's: hostPath in the store's Secret must be \
+                    "the folder {:.256} doesn't belong to this namespace: hostPath in the store's Secret must be \
                      <root>/{namespace}, with a root in policy.localRoots",
                     folder.path
                 );

@@ -30,7 +30,7 @@ where
 {
     let (namespace, name) = (object.namespace_any(), object.name_any());
     let message = format!(
-        "{} {name} can't be decoded, and nothing is done for it before it is corrected: {error}",
+        "{} {name} can't be decoded, and isn't reconciled until it is corrected: {error}",
         K::kind(&()),
     );
     let events = &context.events;

@@ -108,15 +108,16 @@ impl CaReplacement {
         let after = self.druid_ca.cas();
         if after.trusted() != before.trusted() {
             let progress = progress(&after, &waits_for);
-            let progress = progress.as_deref().unwrap_or("the old CA isn't trusted any more");
-            info!(progress, "replacing the authority of this installation");
+            let progress = progress.as_deref().unwrap_or("the old CA is no longer trusted");
+            info!(progress, "replacing the CA of this Druid installation");
             if let Some(secret) = self.druid_ca.read_ca_secret().await? {
                 let events = &self.context.events;
                 events.normal(&secret, "RotateCA", "CARotation", progress).await;
                 if let Some(first) = lagging.first().filter(|_| waited >= MAX_STEP) {
                     let note = format!(
-                        "went on without {} members, such as {first}: the controllers may not reach them until they \
-                         load their certificates. Restart their pods",
+                        "the CA rotation continued without waiting for every member ({} left behind, including \
+                         {first}): the controllers may be unable to reach those members until they load their new \
+                         certificates. Restart their pods",
                         lagging.len()
                     );
                     events

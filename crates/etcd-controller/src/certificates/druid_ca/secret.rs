@@ -107,17 +107,17 @@ async fn trusted(api: &Api<Secret>, secret: Option<&Secret>) -> Result<Bundle, C
 /// replaced.
 pub(super) fn progress(cas: &CaSet, waits_for: &[String]) -> Option<String> {
     let step = match cas.step()? {
-        CaStep::Trust => "all stewards and controllers load the new CA beside the old one",
+        CaStep::Trust => "all stewards and controllers are loading the new CA in addition to the old one",
         CaStep::Replace => {
-            "all stewards and controllers get certificates of the new CA, and still trust the old one"
+            "all stewards and controllers are getting certificates from the new CA, and still trust the old one"
         }
     };
     let names = waits_for.iter().take(MAX_NAMES).map(String::as_str);
     let names = names.collect::<Vec<_>>().join(", ");
     Some(match waits_for.len() {
         0 => step.to_owned(),
-        count if count <= MAX_NAMES => format!("{step}. This waits for {names}"),
-        count => format!("{step}. This waits for {names} and {} others", count - MAX_NAMES),
+        count if count <= MAX_NAMES => format!("{step}. Waiting for {names}"),
+        count => format!("{step}. Waiting for {names} and {} more", count - MAX_NAMES),
     })
 }
 
@@ -140,7 +140,7 @@ impl WantedSecret {
         let name = names::DRUID_CA_SECRET;
         let (action, result) = match existing {
             None => {
-                info!(name, "creating the authority of this installation");
+                info!(name, "creating the CA of this Druid installation");
                 let mut secret = secret_of_controllers(namespace, name, self.data.clone());
                 let progress = self.progress.iter().cloned();
                 let annotations = progress.map(|progress| (AUTHORITY_ROTATION.to_owned(), progress));

@@ -47,8 +47,8 @@ use crate::{
 const IN_EXISTING_CLUSTER: &str = "InExistingCluster";
 /// How long a deletion waits for stewards or foreign voters that don't answer. They may have been deleted too.
 const UNREACHABLE_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
-const VOTERS_UNREACHABLE: &str =
-    "voters that are no members of this Etcd may need it, and can't be asked: waiting for a minute";
+const VOTERS_UNREACHABLE: &str = "voters outside this Etcd may need its members for their quorum, and can't be \
+     reached: waiting up to a minute";
 
 /// Whether a member that etcd lists votes, and isn't one of this Etcd's.
 pub(super) fn is_foreign_voter(etcd: &Etcd, member: &Member) -> bool {
@@ -83,7 +83,7 @@ pub(super) fn command_to_remove(etcd: &Etcd, id: &str) -> String {
 
 fn with_advice(etcd: &Etcd, cause: &str) -> String {
     let command = voters::command_to_ignore(etcd);
-    format!("{cause}. To stop the members all the same, run {command}")
+    format!("{cause}. To stop the members anyway, run {command}")
 }
 
 /// Whether a deletion keeps waiting for stewards or foreign voters that don't answer.
@@ -115,7 +115,7 @@ pub(super) async fn blocks_hibernation(ctx: StepContext<'_>, etcd: &Etcd) -> Opt
     Some(blocked(
         etcd,
         &format!(
-            "{name} may need this Etcd for its quorum: remove it before the hibernation, with {}",
+            "{name} may need this Etcd for its quorum: before hibernating, remove that member with {}",
             command_to_remove(etcd, id)
         ),
     ))
@@ -213,7 +213,7 @@ pub(crate) async fn leave(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress,
     }
     if let Err(error) = remove_member(ctx.stewards, &stewards, &name).await {
         let cause = format!(
-            "the cluster goes on with other voters, and {name} can't leave it: {}",
+            "the cluster keeps running with voters outside this Etcd, and {name} can't leave it: {}",
             error_chain(&error)
         );
         return Ok(Progress::Blocked {
@@ -221,7 +221,7 @@ pub(crate) async fn leave(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress,
             description: with_advice(etcd, &cause),
         });
     }
-    let note = format!("member {name} has left the cluster, which goes on with other voters");
+    let note = format!("member {name} has left the cluster, which keeps running with other voters");
     let events = &ctx.operator.events;
     events.normal(etcd, "Delete", "MemberRemoved", note.clone()).await;
     Ok(if is_last {

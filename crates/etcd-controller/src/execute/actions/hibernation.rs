@@ -50,11 +50,12 @@ use crate::{
 };
 
 /// The description of the last step of a hibernation.
-pub(crate) const PODS_TERMINATE: &str = "the pods terminate";
+pub(crate) const PODS_TERMINATE: &str = "the pods are terminating";
 /// The beginning of messages about a final snapshot that failed.
 const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
                               one, set the annotation druid.gardener.cloud/skip-snapshot";
-const RESUMED_FOR_STORE: &str = "the members serve again, until new pods have the store that the spec names";
+const RESUMED_FOR_STORE: &str = "the members are serving again until their pods are replaced by pods that use \
+     the backup store in the spec";
 
 /// Takes the next step of a hibernation. As the steps succeed, it removes first the clients' endpoints and then the
 /// pods from `layout`. `serving` are the endpoints that clients get before that, and after a failure.
@@ -115,7 +116,7 @@ pub(crate) async fn hibernate(
     } else if has_clients {
         ctx.attempts.begin_stop(&uid);
         layout.client_endpoints = ClientEndpoints::None;
-        Ok(Progress::Preparing("clients are disconnected".to_owned()))
+        Ok(Progress::Preparing("clients are being disconnected".to_owned()))
     } else {
         (layout.replicas, layout.voters) = (0, 0);
         Ok(Progress::UnderWay(PODS_TERMINATE.to_owned()))
@@ -175,13 +176,13 @@ async fn check_backups(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress, Re
     let hold = change_hold(ctx, etcd, HoldAction::Release).await?;
     if hold == Hold::Starting {
         return Ok(Progress::Preparing(
-            "a new pod starts, before the members stop".to_owned(),
+            "waiting for a new pod to start before the members are stopped".to_owned(),
         ));
     }
     let snapshot = require_snapshot(ctx, etcd, Purpose::BeforeHibernation).await;
     Ok(match (snapshot, hold) {
         (Ok(Some(SnapshotProgress::Running)), _) => {
-            while_snapshot_runs(ctx, etcd, "the backups are brought up to date".to_owned())
+            while_snapshot_runs(ctx, etcd, "the backups are being brought up to date".to_owned())
         }
         (Err(error), _) => Progress::blocked_by(NOT_HIBERNATED, &error),
         (Ok(Some(SnapshotProgress::Failed(cause))), _) | (_, Hold::Failed(cause)) => failed(&cause),
@@ -227,7 +228,7 @@ async fn take_final_snapshot(
         Hold::TimedOut(limit) => return Ok(Err(timed_out(limit))),
         Hold::Running | Hold::Starting => {
             return Ok(Ok(Progress::Preparing(
-                "etcd stops for the final snapshot".to_owned(),
+                "etcd is stopping for the final snapshot".to_owned(),
             )));
         }
         Hold::Stopped {
@@ -240,11 +241,11 @@ async fn take_final_snapshot(
     };
     Ok(match require_snapshot(ctx, etcd, purpose).await {
         Ok(None) => Ok(Progress::Done),
-        Ok(Some(SnapshotProgress::Running)) => {
-            Ok(Progress::Preparing("the final snapshot is taken".to_owned()))
-        }
+        Ok(Some(SnapshotProgress::Running)) => Ok(Progress::Preparing(
+            "the final snapshot is being taken".to_owned(),
+        )),
         Ok(Some(SnapshotProgress::Stored(name))) => {
-            let note = format!("the final snapshot {name} is stored, and the pods are deleted");
+            let note = format!("the final snapshot {name} is stored, and the pods are being deleted");
             let events = &ctx.operator.events;
             events.normal(etcd, "Scale", "Hibernating", note).await;
             Ok(Progress::Done)
@@ -256,9 +257,10 @@ async fn take_final_snapshot(
 
 fn timed_out(limit: Duration) -> StopFailure {
     StopFailure::TimedOut(format!(
-        "the members serve again, because the final snapshot wasn't stored within {} seconds after etcd was stopped. Druid \
-         doesn't stop them again by itself. To try again, change the spec: for example, set spec.replicas back, and then to 0. \
-         To hibernate without a final snapshot, set the annotation druid.gardener.cloud/skip-snapshot",
+        "the members are serving again, because the final snapshot wasn't stored within {} seconds after etcd was \
+         stopped. Druid won't stop them again by itself. To try again, change the spec: for example, set \
+         spec.replicas to its previous value, and then to 0. To hibernate without a final snapshot, set the \
+         annotation druid.gardener.cloud/skip-snapshot",
         limit.as_secs()
     ))
 }

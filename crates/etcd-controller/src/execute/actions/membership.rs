@@ -133,12 +133,15 @@ impl MembershipChecks {
                 progress,
             ),
             Err(error) if !dismissed.is_empty() => {
-                let progress = Progress::blocked_by("the old members aren't removed yet", &error);
+                let progress = Progress::blocked_by("the old members can't be removed yet", &error);
                 (FIRST_RETRY, FIRST_RETRY, progress)
             }
             // No removal is known to be due, so this routine check backs off without an error in the status.
             Err(error) => {
-                info!(error = error_chain(&error), "etcd's members can't be listed now");
+                info!(
+                    error = error_chain(&error),
+                    "failed to list etcd's members, retrying later"
+                );
                 (retry_after, RESYNC_INTERVAL.min(retry_after * 2), Progress::Done)
             }
         };
@@ -240,7 +243,8 @@ fn find_unknown_voter(
     Some(Blockage {
         code: UNKNOWN_VOTER,
         description: format!(
-            "etcd has a voter at {} that is no member of this Etcd, and counts for the quorum: remove it with {}",
+            "etcd has a voter at {} that isn't a member of this Etcd, but counts towards the quorum: remove it with \
+             {}",
             voter.peer_urls.join(", "),
             command_to_remove(etcd, &voter.id)
         ),
@@ -249,7 +253,7 @@ fn find_unknown_voter(
 
 fn awaits_own_members() -> Progress {
     Progress::WaitingForMembers(
-        "the old members are removed when all of this Etcd's members serve".to_owned(),
+        "the old members will be removed when all of this Etcd's members are serving".to_owned(),
     )
 }
 
@@ -277,8 +281,11 @@ async fn remove(
 pub(super) async fn drain(ctx: StepContext<'_>, etcd: &Etcd, ordinal: u32, name: &str) -> Option<Progress> {
     // A steward that doesn't answer doesn't delay the removal.
     let state = ctx.stewards.drain(&locator::location(etcd, ordinal).target).await;
-    matches!(state, Ok(DrainState::Draining))
-        .then(|| Progress::Preparing(format!("the clients of member {name} move to the other members")))
+    matches!(state, Ok(DrainState::Draining)).then(|| {
+        Progress::Preparing(format!(
+            "the clients of member {name} are moving to the other members"
+        ))
+    })
 }
 
 /// Removes the member with the highest ordinal for a scale-in, and then takes its pod out of `layout`. Once the pod is
@@ -303,7 +310,7 @@ pub(crate) async fn remove_last(
     match remove_member(ctx.stewards, &stewards, &name).await {
         Ok(true) => {
             info!(member = name, "removed a member from the cluster");
-            let note = format!("member {name} has left the cluster, which is scaled in");
+            let note = format!("member {name} has left the cluster as part of a scale-in");
             let events = &ctx.operator.events;
             events.normal(etcd, "Scale", "MemberRemoved", note).await;
         }

@@ -95,10 +95,10 @@ pub(crate) async fn replace_outdated_volume(
         etcd,
         &name,
         &OrderChange::JoinsAsLearner,
-        "have a member join again",
+        "tell a member to rejoin the cluster",
     )
     .await?;
-    let note = format!("{name} gets a new volume, as the spec wants it");
+    let note = format!("{name} gets a new volume that matches the spec");
     if is_first_attempt {
         info!(
             member = name,
@@ -122,7 +122,14 @@ pub(crate) async fn withdraw_orders(ctx: StepContext<'_>, seen: &Observed<'_>) -
             // A terminating pod keeps the order, so that it doesn't join again just before it stops.
             if pod.is_none_or(|pod| pod.metadata.deletion_timestamp.is_none()) {
                 unmark_leaving_claim(ctx, etcd, ordinal).await?;
-                annotate_member(ctx, etcd, &name, &OrderChange::Stays, "let a member stay").await?;
+                annotate_member(
+                    ctx,
+                    etcd,
+                    &name,
+                    &OrderChange::Stays,
+                    "cancel a member's order to leave",
+                )
+                .await?;
             }
         }
     }

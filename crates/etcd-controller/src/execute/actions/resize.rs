@@ -82,7 +82,9 @@ pub(crate) async fn resize_volumes(
                 if is_applied {
                     delete_unbound(ctx.client(), etcd, claim, *ordinal).await?;
                 }
-                Progress::UnderWay("claims that never got a volume are created again".to_owned())
+                Progress::UnderWay(
+                    "recreating the PersistentVolumeClaims that were never bound to a volume".to_owned(),
+                )
             }
         });
     }
@@ -99,8 +101,8 @@ pub(crate) async fn resize_volumes(
         return Ok(Progress::Blocked {
             code: NOT_ENLARGED,
             description: format!(
-                "the StatefulSet can't be created again with the volumes of the spec: {refusal}. Everything else is \
-                 applied: correct what the API server refuses"
+                "the StatefulSet can't be recreated with the volume settings in the spec: {refusal}. Everything \
+                 else is applied: correct what the API server refuses"
             ),
         });
     }
@@ -131,14 +133,15 @@ async fn request(
     let api = beside::<PersistentVolumeClaim>(client, claim);
     match api.patch(&name, &PatchParams::default(), &patch).await {
         Ok(_) => {
-            info!(claim = name, size, "requested another size of a volume");
+            info!(claim = name, size, "requested a new size for a volume");
             Ok(Progress::Done)
         }
         Err(kube::Error::Api(status)) if matches!(status.code, 403 | 422) => Ok(Progress::Blocked {
             code: NOT_ENLARGED,
             description: format!(
                 "PersistentVolumeClaim {name} can't be enlarged to {size}: {}. Everything else is applied: set \
-                 storageCapacity to the size of the volumes, have the storage class allow it, or change storageClass too",
+                 storageCapacity to the current size of the volumes, allow volume expansion in the storage class, \
+                 or change storageClass too",
                 status.message
             ),
         }),

@@ -76,10 +76,10 @@ pub(crate) async fn change_version(
     let progress = match step {
         VersionStep::Apply | VersionStep::Keep | VersionStep::CancelDowngrade => Progress::Done,
         VersionStep::WakeUp => Progress::UnderWay(format!(
-            "the members start with their old version first, to prepare their data for etcd {wanted}"
+            "starting the members with their old version first, to prepare their data for etcd {wanted}"
         )),
         VersionStep::AwaitData => Progress::Preparing(format!(
-            "before the members change to etcd {wanted}, the last update of etcd has to end"
+            "waiting for the previous update of etcd to finish before the members change to etcd {wanted}"
         )),
         VersionStep::Update => match require_no_v2_data(ctx, etcd, wanted).await {
             Progress::Done => take_snapshot_before(ctx, etcd, wanted).await,
@@ -95,7 +95,7 @@ pub(crate) async fn change_version(
     if progress == Progress::Done && step != VersionStep::Keep {
         layout.etcd_image.clone_from(&change.image);
         if step != VersionStep::Apply {
-            let note = format!("the members change to etcd {wanted}, one after the other");
+            let note = format!("the members are changing to etcd {wanted}, one at a time");
             let events = &ctx.operator.events;
             events.normal(etcd, "Update", "UpdatingEtcd", note).await;
         }
@@ -130,8 +130,8 @@ async fn require_no_v2_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersi
 /// Decides whether enough members were searched for v2 data, and none has any.
 ///
 /// Each member that serves has to be searched. So has a majority of all, because none serves yet after a wake-up. The
-/// remaining members aren't waited for: they have the same Raft log, and the new version may be their repair. The
-/// annotation that skips the snapshot waives the majority.
+/// remaining members aren't waited for: they have the same Raft log, and the new version may be their repair. With the
+/// skip-snapshot annotation, no majority is required.
 fn judge_searches(etcd: &Etcd, wanted: EtcdVersion, searches: &[Search<'_>]) -> Progress {
     let (name, prefix) = (etcd.name_any(), etcd.spec.member_name_prefix.as_deref());
     let serves = |pod: &str| {
@@ -146,10 +146,12 @@ fn judge_searches(etcd: &Etcd, wanted: EtcdVersion, searches: &[Search<'_>]) -> 
                 return refused_for_v2_data(etcd, wanted, pod, &answer.found);
             }
             Ok(answer) if !answer.done => Progress::Preparing(format!(
-                "{pod} is searched for v2 data before the members change to etcd {wanted}"
+                "checking {pod} for v2 data before the members change to etcd {wanted}"
             )),
             Err(error) if serves(pod) => Progress::blocked_by(
-                &format!("the members don't change to etcd {wanted} until {pod} was searched for v2 data"),
+                &format!(
+                    "the members won't change to etcd {wanted} until {pod} has been checked for v2 data"
+                ),
                 error,
             ),
             Err(_) => {
@@ -165,8 +167,8 @@ fn judge_searches(etcd: &Etcd, wanted: EtcdVersion, searches: &[Search<'_>]) -> 
     }
     unsearched.sort_unstable();
     progress.and(Progress::UnderWay(format!(
-        "the members change to etcd {wanted} when {} can be searched for v2 data. If they can't start with their old version, \
-         set the annotation {SKIP_SNAPSHOT}",
+        "the members will change to etcd {wanted} when {} can be checked for v2 data. If they can't start with \
+         their old version, set the annotation {SKIP_SNAPSHOT}",
         unsearched.join(", ")
     )))
 }
@@ -176,9 +178,9 @@ fn refused_for_v2_data(etcd: &Etcd, wanted: EtcdVersion, pod: &str, found: &str)
     Progress::Blocked {
         code: "V2DataFound",
         description: format!(
-            "the members keep their version, because etcd {wanted} doesn't start on the v2 data of {pod}: {found}. Backups \
-             have no v2 data. To drop it, stop the clients, run `druidctl snapshot {path}`, and rewind the cluster to \
-             the snapshot that it names"
+            "the members keep their version, because etcd {wanted} can't start with the v2 data of {pod}: {found}. \
+             Backups contain no v2 data. To drop the v2 data, stop the clients, run `druidctl snapshot {path}`, and \
+             rewind the cluster to the snapshot that the command prints"
         ),
     }
 }
@@ -186,14 +188,15 @@ fn refused_for_v2_data(etcd: &Etcd, wanted: EtcdVersion, pod: &str, found: &str)
 /// Starts or polls the full snapshot before a change of version. Returns `Done` if it is stored, or none is required.
 async fn take_snapshot_before(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
     let not_changed = format!(
-        "the members don't change to etcd {wanted} yet, because the snapshot before isn't stored. To go on without \
-         one, set the annotation druid.gardener.cloud/skip-snapshot"
+        "the members can't change to etcd {wanted} yet, because the snapshot that must precede the change isn't \
+         stored. To continue without one, set the annotation druid.gardener.cloud/skip-snapshot"
     );
     let purpose = Purpose::Version(wanted.release());
     match require_snapshot(ctx, etcd, purpose).await {
         Ok(None | Some(SnapshotProgress::Stored(_))) => Progress::Done,
         Ok(Some(SnapshotProgress::Running)) => {
-            let description = format!("a full snapshot is taken before the members change to etcd {wanted}");
+            let description =
+                format!("a full snapshot is being taken before the members change to etcd {wanted}");
             while_snapshot_runs(ctx, etcd, description)
         }
         Ok(Some(SnapshotProgress::Failed(message))) => Progress::Blocked {
@@ -211,7 +214,7 @@ async fn convert_data(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) ->
     match enable_downgrade(ctx.stewards, &stewards, &version).await {
         Ok(unconverted) if unconverted.is_empty() => Progress::Done,
         Ok(unconverted) => Progress::Preparing(format!(
-            "etcd converts the data of {} for etcd {version}",
+            "etcd is converting the data of {} for etcd {version}",
             unconverted.join(", ")
         )),
         Err(error) => {
@@ -256,7 +259,7 @@ async fn store_raft_snapshots(
         failed => return failed,
     }
     Progress::Preparing(format!(
-        "the members store snapshots of their raft logs, because etcd {wanted} can't read all entries"
+        "the members are storing snapshots of their Raft logs, because etcd {wanted} can't read all log entries"
     ))
 }
 

@@ -42,7 +42,10 @@ pub(crate) async fn pass_on_addresses(ctx: StepContext<'_>, etcd: &Etcd) {
             "pass the addresses of new pods on to a member",
         );
         if let Err(error) = annotate_member(ctx, etcd, &member.name_any(), &change, action).await {
-            info!(error = error_chain(&error), "a member has to wait for DNS");
+            info!(
+                error = error_chain(&error),
+                "failed to tell a member the addresses of new pods, so it has to wait for DNS"
+            );
         }
     }
 }

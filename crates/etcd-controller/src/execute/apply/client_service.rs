@@ -70,7 +70,10 @@ pub(crate) async fn write(
             // This failure must not hide the error of the spec.
             Err(error) if built.is_none() && !cutoff_differs => {
                 let error = error_chain(&error);
-                warn!(error, "the client Service may not lead to the members that serve");
+                warn!(
+                    error,
+                    "failed to update the client Service, so it may not route to the members that are serving"
+                );
             }
             patched => patched?,
         }

@@ -69,7 +69,7 @@ pub(super) async fn write(
     let mut is_created_again = existing.is_none() && observed_generation(etcd).is_some();
     if let Some(existing) = existing {
         if let Some(fields) = compat::end_of_rolling_updates(&existing) {
-            let action = "end the rolling updates of the StatefulSet";
+            let action = "turn off rolling updates of the StatefulSet";
             patch(ctx.client(), &*existing, &fields, action).await?;
         }
         // Only delete it for the volumes of the spec. Other ones may come from a stale cache, and the API server
@@ -103,7 +103,7 @@ pub(crate) async fn hand_back(ctx: StepContext<'_>, set: &StatefulSet) -> Result
 /// Deletes the StatefulSet, leaves its pods running, and waits up to [`DELETION_TIMEOUT`] until it is gone.
 async fn delete_without_pods(context: &Context, existing: &StatefulSet) -> Result<Deletion, RequestError> {
     let (name, uid) = (existing.name_any(), existing.uid().unwrap_or_default());
-    info!(name, "creating the StatefulSet again for other volumes");
+    info!(name, "recreating the StatefulSet with new volume settings");
     if delete_with(&context.client, existing, PropagationPolicy::Orphan).await? == Deletion::Done {
         return Ok(Deletion::Done);
     }

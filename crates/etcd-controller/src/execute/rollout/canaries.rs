@@ -3,10 +3,10 @@
 //! # Invariants
 //!
 //! - A canary that this process hasn't reconciled yet is waited for, because its objects don't show the update yet.
-//! - A canary that can't take the update isn't: one that is suspended, hibernates, has an error before its trial, or
-//!   has failed its preflight.
-//! - Under the restricted profile nobody is waited for, because tenants label their own Etcds. Neither does a requested update wait.
-//!   An Event says so in both cases.
+//! - A canary that can't take the update isn't waited for: one that is suspended, hibernates, has an error before its
+//!   trial, or has failed its preflight.
+//! - Under the restricted profile nobody is waited for, because tenants label their own Etcds. A requested update
+//!   doesn't wait either. An Event says so in both cases.
 //!
 //! # Example
 //!
@@ -35,7 +35,7 @@ struct Known {
     started: Instant,
     /// The UIDs of the canaries that were reconciled since.
     reconciled: HashSet<String>,
-    /// When the last search was, and whether it has found a canary that lacks the update.
+    /// The time of the last search, and whether it found a canary that lacks the update.
     search: Option<(Instant, bool)>,
 }
 
@@ -81,8 +81,10 @@ impl Canaries {
                 "other Etcds don't wait for this one, because under the restricted profile any tenant could set the label update-first",
             )
         } else {
-            self.are_awaited(ctx, etcd)
-                .then_some("this Etcd takes the update of Druid before those with the label update-first, because it was edited, or its update was requested")
+            self.are_awaited(ctx, etcd).then_some(
+                "this Etcd gets the update of Druid before the Etcds with the label update-first, because it \
+                     was edited, or its update was requested",
+            )
         }
     }
 }

@@ -43,7 +43,7 @@ pub(super) enum Template {
 pub(super) fn next_step(members: &[Member], template: Template) -> RolloutStep<'_> {
     let outdated = || members.iter().filter(|member| member.is_outdated);
     let outdated_with = |health| outdated().find(|member| member.health == health);
-    // An etcd that crashes casts no vote, and can only gain from a template that has served.
+    // A crashing etcd doesn't vote, so going back to a template that worked can only help.
     let has_nothing_to_lose = |member: &&Member| {
         member.health == Health::NotRunning
             || (template == Template::HasServed && member.health == Health::Stuck && member.is_crashing)
@@ -75,7 +75,7 @@ pub(super) fn next_step(members: &[Member], template: Template) -> RolloutStep<'
     unavailable.map_or(RolloutStep::ReplaceServing(next), RolloutStep::WaitFor)
 }
 
-/// Chooses the member in whose place a withheld setup is tried. Nobody is stopped for that.
+/// Chooses the member in whose place a withheld setup is tried. No member is stopped for that.
 ///
 /// The setup may be what a broken member needs, so such a member comes first. Otherwise the setup is tried when and where its
 /// rollout would begin.

@@ -94,8 +94,8 @@ async fn execute(
         VolumeStep::Forget(member) => record_loss(ctx, etcd, member, None).await?,
         VolumeStep::Keep(member) => {
             let note = format!(
-                "the lost volume of {} isn't replaced: no member that serves belongs to the same cluster, so it \
-                 may have the only copy of the data",
+                "the lost volume of {} isn't replaced: no serving member belongs to the same cluster, so the volume \
+                 may contain the only copy of the data",
                 member.name
             );
             warn_about(ctx.operator, etcd, member, "LostVolumeKept", note).await;

@@ -98,11 +98,12 @@ impl Obstacle {
             Verdict::Failed(fault) | Verdict::Refused(fault) => (fault.as_str(), Duration::ZERO),
             Verdict::Unschedulable(fault) => (fault.as_str(), STOP_TIMEOUT),
             Verdict::Pending | Verdict::Clear => {
-                ("the preflight pod hasn't ended: see its Events", STOP_TIMEOUT)
+                ("the preflight pod hasn't finished: see its Events", STOP_TIMEOUT)
             }
         };
         let description = format!(
-            "{consequence}, because {cause}. To go on untried, which may take the member down, run `kubectl -n {} annotate --overwrite etcd {} {SKIP_PREFLIGHT}={}`",
+            "{consequence}, because {cause}. To skip the preflight, which may take the member down, run `kubectl -n \
+             {} annotate --overwrite etcd {} {SKIP_PREFLIGHT}={}`",
             etcd.namespace_any(),
             etcd.name_any(),
             etcd.metadata.generation.unwrap_or_default()
@@ -137,16 +138,20 @@ impl Obstacle {
     /// A member has to serve first.
     pub(super) fn member(member: &Member, pod: Option<&Pod>) -> Self {
         let (state, grace_period) = match (member.health, pod.and_then(fault_of)) {
-            (Health::NoPod, _) => ("its pod is missing or terminates", RESTART_TIMEOUT),
+            (Health::NoPod, _) => ("its pod is missing or terminating", RESTART_TIMEOUT),
             (_, Some(fault)) => (fault, FAULT_GRACE_PERIOD),
             (Health::Degraded, _) => ("its steward isn't ready", FAULT_GRACE_PERIOD),
             (Health::Stuck | Health::Interrupted, _) => ("its etcd doesn't serve", FAULT_GRACE_PERIOD),
-            _ if pod.is_some_and(is_ready) => ("it lags, or doesn't answer the others", FAULT_GRACE_PERIOD),
+            _ if pod.is_some_and(is_ready) => (
+                "it is lagging, or doesn't answer the other members",
+                FAULT_GRACE_PERIOD,
+            ),
             _ => ("its pod isn't ready", RESTART_TIMEOUT),
         };
         let name = &member.name;
         let description = format!(
-            "outdated pods aren't replaced before member {name} serves ({state}): remove that cause, or take the change back"
+            "outdated pods aren't replaced until member {name} is serving ({state}): fix the cause, or revert the \
+             change"
         );
         Self::new(
             format!("{name} {grace_period:?}"),
@@ -166,7 +171,7 @@ pub(super) fn with_rollback(rollback: Option<&Rollback>, other: Option<Blockage>
         code: ROLLOUT_BLOCKED,
         description: other.map_or_else(
             || message.clone(),
-            |other| format!("{message}. Besides, {}", other.description),
+            |other| format!("{message}. In addition, {}", other.description),
         ),
     })
 }

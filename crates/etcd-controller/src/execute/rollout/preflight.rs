@@ -127,7 +127,7 @@ pub(super) async fn check(
     if let Some(misfit) = misfit.filter(|_| is_tied_to_node) {
         if let Some(refusal) = try_create(&beside(client, etcd), &anywhere, true).await? {
             return Ok(Verdict::Refused(format!(
-                "the new one doesn't fit on its node ({misfit}), and for other nodes {}",
+                "the new pod doesn't fit on the member's node ({misfit}), and on other nodes {}",
                 refused(&refusal)
             )));
         }

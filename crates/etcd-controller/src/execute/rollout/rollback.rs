@@ -1,5 +1,5 @@
-//! Observes how the members fare with a new [setup](crate::objects::setup), and turns that into the events that end its probation,
-//! roll it back, or withhold it.
+//! Observes whether the members work with a new [setup](crate::objects::setup), and turns that into the events that end
+//! its probation, roll it back, or withhold it.
 //!
 //! This needs only the applied objects, so it goes on while the spec is invalid, or waits for a request. See
 //! docs/design/0054-one-setup.md.
@@ -91,7 +91,8 @@ fn describe(state: &State, set: &StatefulSet) -> Option<Rollback> {
             failure, obstacle, ..
         } => {
             let message = format!(
-                "the change can't be rolled back, because {obstacle}. It has failed, because {}. Correct the spec, or remove either cause",
+                "the change can't be rolled back, because {obstacle}. The change failed because {}. Correct the \
+                 spec, or remove either cause",
                 failure.description
             );
             (RollbackState::Impossible, failure, message)
@@ -138,8 +139,8 @@ pub(super) async fn supervise(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Super
     })
 }
 
-/// Whether the objects have to be read from the API server. They needn't for a healthy cluster whose update of Druid waits for
-/// the maintenance window, and there may be thousands of those.
+/// Whether the objects have to be read from the API server. That isn't needed for a healthy cluster whose update of
+/// Druid waits for the maintenance window, and there may be thousands of those.
 fn may_change(members: Members<'_>, config: &ConfigMap, set: &StatefulSet) -> bool {
     let is_waiting =
         |record: LastServed| record.state.awaits_rollback() && is_marked(set) && !members.is_any_down(set);
@@ -217,7 +218,7 @@ async fn prepare_rollback(
     }
     warn!(
         cause = failure.description,
-        "rolling back to the setup that has served"
+        "rolling back to the last pod template and settings that worked"
     );
     let mut trial = record.state.trial().cloned();
     if record.awaits_update(set) {
@@ -276,7 +277,7 @@ pub(super) async fn withhold(
             .await?
             .is_none()
     {
-        info!("withholding a setup that doesn't pass its preflight");
+        info!("withholding a change that failed its preflight");
         live.advance(ctx, etcd, record, Event::PreflightFails(Box::new(wanted)))
             .await?;
     }

@@ -143,7 +143,7 @@ async fn replace_serving(
 async fn may_stop(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<bool, RequestError> {
     let is_announced = announce(ctx, etcd, member).await?;
     if !is_announced {
-        info!("a rollout waits for a member that restarts its etcd");
+        info!("the rollout is waiting for a member that is restarting its etcd");
     }
     Ok(is_announced)
 }

@@ -46,8 +46,8 @@ impl Slots {
         }
     }
 
-    /// Notes that the Etcd is being reconciled. The first call gives the clusters whose trial has begun under an earlier process
-    /// their slots back, before any other gets one.
+    /// Notes that the Etcd is being reconciled. The first call returns their slots to the clusters whose update trial
+    /// began under an earlier controller process, before any other cluster gets a slot.
     pub(super) fn prepare(&self, ctx: StepContext<'_>, etcd: &Etcd) {
         self.canaries.note(ctx, etcd);
         // With a list of namespaces, reconciles begin before the caches have them all.
@@ -67,8 +67,8 @@ impl Slots {
         });
     }
 
-    /// Whether the caches show that the next step would stop a member, and that other clusters come first. That spares a large
-    /// fleet the requests of a step.
+    /// Whether the caches show that the next step would stop a member, and that other clusters come first. In a large
+    /// fleet, this saves the API requests that a step makes.
     pub(super) fn is_queued(&self, ctx: StepContext<'_>, etcd: &Etcd) -> bool {
         let (namespace, uid) = (etcd.namespace_any(), etcd.uid().unwrap_or_default());
         ctx.caches.stateful_set(etcd).is_some_and(|set| {
@@ -101,7 +101,7 @@ impl Slots {
         if self.limit.start(&namespace, &uid, cause(set), is_under_way) {
             return Ok(Turn::Now);
         }
-        info!("a rollout waits for those of other clusters");
+        info!("the rollout is waiting for the rollouts of other clusters");
         Ok(Turn::Later(Some(OTHER_ROLLOUTS_INTERVAL)))
     }
 

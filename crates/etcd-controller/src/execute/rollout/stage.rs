@@ -12,7 +12,7 @@ use crate::{
     objects::setup::has_earlier,
 };
 
-const UPDATING: &str = "the pods are brought up to date";
+const UPDATING: &str = "the pods are being updated";
 
 /// Whether the next step would stop a member that serves. Broken pods are replaced without a slot.
 pub(super) fn is_ready_to_go_on(etcd: &Etcd, set: &StatefulSet) -> bool {

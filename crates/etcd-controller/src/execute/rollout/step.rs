@@ -165,7 +165,7 @@ fn wait_for(
     other: &Member,
     has_asked_steward: bool,
 ) -> Result<Attempt, ValidateError> {
-    info!(member = other.name, health = ?other.health, "a rollout waits for a member");
+    info!(member = other.name, health = ?other.health, "the rollout is waiting for a member");
     // A deferred update isn't blocked. It only has to notice when a member gets stuck, and replace that pod.
     if due(cluster.etcd, &cluster.set, clock::now())? != Due::Now {
         let may_get_stuck = cluster
@@ -187,8 +187,8 @@ fn wait_for(
 
 fn why_broken(pod: Option<&Pod>, member: &Member) -> String {
     let state = match member.health {
-        Health::Stuck => "its etcd crashes, or hasn't served for a minute",
-        _ => "no etcd runs in it",
+        Health::Stuck => "its etcd keeps crashing, or hasn't served for a minute",
+        _ => "etcd isn't running in it",
     };
     match pod.and_then(waiting_reason) {
         Some(reason) => format!("{state} ({reason})"),

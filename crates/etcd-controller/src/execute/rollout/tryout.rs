@@ -1,8 +1,8 @@
 //! Checks a member's next pod before the present one is deleted: in a dry run, and in a preflight pod.
 //!
-//! Invariant: before the first member is stopped for a template or a kind of volume, a preflight pod tries it. If that pod is
-//! refused, a cluster of several members goes on untried, and an only member if the template needs nothing new. A volume never
-//! goes untried.
+//! Invariant: before the first member is stopped for a template or a kind of volume, a preflight pod tries it. If that
+//! pod is refused, a cluster of several members continues without a preflight, and a single member does so only if the
+//! template needs nothing new. A volume always needs its preflight.
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use operator::RequestError;
@@ -92,8 +92,8 @@ pub(super) async fn try_successor(
     };
     let (template, is_alone) = (candidate.template(cluster), cluster.members.len() == 1);
     let new = successor(&cluster.set, &template, member.ordinal);
-    // Only the first new volume is tried: a member that serves on one has proven the class and the size, and with
-    // statically provisioned disks, each trial uses one up.
+    // Only the first new volume is tried: a member that serves on one shows that the class and the size work, and with
+    // statically provisioned disks, each preflight uses up a disk.
     let tries_volume = outdated_volumes::claim_of(member, cluster.outdated).is_some()
         && cluster.outdated.len() == cluster.members.len();
     let (new, consequence) = if tries_volume {
@@ -109,7 +109,8 @@ pub(super) async fn try_successor(
         (new, "the members keep their old pods".to_owned())
     };
     let served = trial::record(ctx.caches, etcd).map(|record| record.setup.template);
-    // Options that etcd refuses are left to a rollback. If that lacks what it needs, they have to be tried now.
+    // Options that etcd refuses are left to a rollback. If a rollback isn't possible, the preflight has to test them
+    // now.
     let options = match &served {
         Some(served)
             if rollback::missing_source(ctx.client(), etcd, served, &template)
@@ -125,7 +126,8 @@ pub(super) async fn try_successor(
     let obstacle = Obstacle::preflight(etcd, &consequence, &verdict);
     Ok(match verdict {
         Verdict::Clear => None,
-        // Go on without the trial, for example if a quota has no room for it: a template can be rolled back.
+        // Continue without the preflight, for example if a quota has no room for its pod: a template can be rolled
+        // back.
         Verdict::Refused(_) if !tries_volume && (!is_alone || is_harmless) => None,
         Verdict::Pending => Some(Attempt::Waiting(obstacle, POLL_INTERVAL)),
         Verdict::Unschedulable(_) | Verdict::Failed(_) | Verdict::Refused(_) => {

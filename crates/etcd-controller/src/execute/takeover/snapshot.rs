@@ -91,7 +91,7 @@ pub(super) async fn before_hand_back(ctx: StepContext<'_>, etcd: &Etcd) -> Resul
                 ctx.client(),
                 &config,
                 &json!({"data": files}),
-                "have the stewards use gzip",
+                "switch the stewards to gzip",
             )
             .await?;
             refresh_mounts(ctx.client(), etcd, .., Change::Updated).await;
@@ -116,15 +116,17 @@ pub(super) async fn delete_pod(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(), 
 }
 
 fn running() -> Progress {
-    Progress::Preparing("a full snapshot is taken before the cluster moves".to_owned())
+    Progress::Preparing(
+        "a full snapshot is being taken before the cluster moves to the other operator".to_owned(),
+    )
 }
 
 fn failed(cause: &str) -> Progress {
     Progress::Blocked {
         code: "SnapshotBeforeMoveFailed",
         description: format!(
-            "the cluster doesn't move yet, because the snapshot before isn't stored. To go on without one, set the \
-             annotation {SKIP_SNAPSHOT}: {}",
+            "the cluster can't move to the other operator yet, because the snapshot that must precede the move \
+             isn't stored. To continue without one, set the annotation {SKIP_SNAPSHOT}: {}",
             cause.trim()
         ),
     }

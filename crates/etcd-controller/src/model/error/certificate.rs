@@ -25,7 +25,7 @@ pub enum CertificateError {
     #[error("the spec names an issuer of cert-manager, which isn't installed")]
     NoCertManager,
     /// cert-manager hasn't issued the Certificate of this name yet.
-    #[error("cert-manager hasn't issued {0} yet. If it takes long, look at the Certificate of that name")]
+    #[error("cert-manager hasn't issued {0} yet. If this takes long, check the Certificate of that name")]
     Pending(String),
     #[error(transparent)]
     Request(#[from] RequestError),

@@ -16,8 +16,9 @@ pub enum ChildError {
     #[error(transparent)]
     ForeignClaim(#[from] ForeignClaim),
     #[error(
-        "ServiceAccount {0} isn't this Etcd's. Nothing of it is changed: if it was prepared for the members, annotate it \
-         with druid.gardener.cloud/prepared=true. Otherwise, and for the account default, create the Etcd with another name"
+        "ServiceAccount {0} doesn't belong to this Etcd, so Druid leaves it unchanged. If it was prepared for the \
+         members, annotate it with druid.gardener.cloud/prepared=true. Otherwise, or if it is the ServiceAccount \
+         named default, create the Etcd with another name"
     )]
     UnpreparedAccount(String),
     /// An earlier Etcd's object of the same name still has finalizers.
@@ -25,12 +26,12 @@ pub enum ChildError {
     PredecessorLeft(String),
     /// The pods are those of an unknown program.
     #[error(
-        "StatefulSet {0} wasn't created by Druid, and only the pods of etcd-druid can be taken over. \
-         Nothing is changed: leave the cluster to the operator that created it, and bring its data over by a backup"
+        "StatefulSet {0} wasn't created by Druid, and only the pods of etcd-druid can be taken over. Nothing is \
+         changed: leave the cluster to the operator that created it, and move its data with a backup"
     )]
     TakeoverUnsupported(String),
     /// Another program has written the object, or a version of Druid with another schema.
-    #[error("{child} can't be decoded: {error}. Nothing of it is changed: correct it or delete it")]
+    #[error("{child} can't be decoded: {error}. Druid leaves it unchanged: correct it or delete it")]
     Undecodable {
         /// Kind and name.
         child: String,
@@ -38,8 +39,8 @@ pub enum ChildError {
     },
     /// What the member has recorded can't be read.
     #[error(
-        "{member} can't be decoded: {error}. Nothing is changed before it is corrected; if it is \
-         deleted, it is created again, and its steward reports its status again"
+        "{member} can't be decoded: {error}. Nothing is changed until you correct or delete it. If you delete it, \
+         Druid recreates it, and the member's steward reports its status again"
     )]
     MemberUndecodable {
         /// Kind and name.

@@ -41,8 +41,8 @@ pub(crate) fn check(options: &Map<String, Value>, spec: &EtcdSpec) -> Result<(),
         .filter_map(|key| token_setting(token?, key));
     if let Some(file) = files.find(|file| !may_exist(Path::new(file), spec)) {
         let rule = format!(
-            "names {file}, which etcd's container doesn't have: add it with spec.etcd.volumeMounts. If an image or a webhook \
-             adds it, set spec.etcd.image"
+            "names {file}, which etcd's container doesn't contain: mount the file with spec.etcd.volumeMounts. If \
+             an image or a webhook adds the file, set spec.etcd.image"
         );
         return refuse("auth-token", rule);
     }

@@ -191,16 +191,16 @@ fn check_item(name: &str, item: &str, count: usize) -> Result<(), String> {
     match (name, item) {
         ("cipher-suites", _) => require(
             is_cipher_suite(item),
-            format!("has {item:?}, which is no cipher suite of Go"),
+            format!("contains {item:?}, which isn't a cipher suite that Go supports"),
         ),
-        ("log-outputs", "default") => require(count == 1, "can't have other outputs beside default"),
+        ("log-outputs", "default") => require(count == 1, "can't combine default with other outputs"),
         ("log-outputs", _) => {
             let is_writable = [path::DATA, path::RUN, "/dev/", "/proc/"]
                 .iter()
                 .any(|folder| item.starts_with(folder));
             require(
                 is_writable || matches!(item, "stdout" | "stderr"),
-                format!("has {item:?}, which the container can't write to: use stderr"),
+                format!("contains {item:?}, which the container can't write to: use stderr"),
             )
         }
         _ => Ok(()),
@@ -233,7 +233,7 @@ fn check_feature_gates(text: &str, options: &Options, minor: u32) -> Result<(), 
             .find(|(name, since, _)| *name == gate && *since <= minor);
         require(
             known.is_some() || minor > NEWEST_MINOR,
-            format!("has the unknown feature gate {gate}"),
+            format!("contains the unknown feature gate {gate}"),
         )?;
         if let Some((_, _, Some(option))) = known {
             require(

@@ -79,7 +79,7 @@ pub(super) fn finding(
     }
     if report.is_some_and(is_drained) {
         return Some(Finding::Delay(format!(
-            "{name} has no clients while it is defragmented or removed"
+            "{name} gets no client traffic while it is being defragmented or removed"
         )));
     }
     let initialized = report.and_then(|report| find_condition(&report.conditions, reason::INITIALIZED));

@@ -53,11 +53,11 @@ pub(super) fn overdue_termination(pod: &Pod, now: Timestamp) -> Option<Blockage>
                 "bring its node {} back, or delete the Node if it is gone for good",
                 node.unwrap_or_default()
             ),
-            finalizers => format!("have its finalizers removed ({})", finalizers.join(", ")),
+            finalizers => format!("get its finalizers removed ({})", finalizers.join(", ")),
         };
         Blockage {
             code: member_fault::POD_NOT_TERMINATED,
-            description: format!("pod {} doesn't terminate: {remedy}", pod.name_any()),
+            description: format!("pod {} is stuck terminating: {remedy}", pod.name_any()),
         }
     })
 }

@@ -15,7 +15,7 @@ pub(crate) struct PodFault {
     pub(crate) kind: FaultKind,
 }
 
-/// `words` are those of Kubernetes or of the container, and are only quoted.
+/// `words` is the message of Kubernetes or of the container, which is only quoted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum FaultKind {
     Unschedulable {
@@ -73,7 +73,7 @@ impl PodFault {
         }
     }
 
-    /// Whether the fault needs more than patience. A node may still come, and a volume be provisioned or attached.
+    /// Whether waiting won't fix the fault. A node may still come, and a volume be provisioned or attached.
     pub(crate) fn is_lasting(&self) -> bool {
         !matches!(
             self.kind,

@@ -59,7 +59,7 @@ const PASSING_FAILURES: [&str; 4] = [
 ];
 
 impl Misfit {
-    /// The scheduler's verdict on a pod that it hasn't placed, and its words.
+    /// Why the scheduler hasn't placed a pod, with the scheduler's message.
     pub(crate) fn of(pod: &Pod) -> Option<(Self, &str)> {
         let scheduled = pod_condition(pod, "PodScheduled").filter(|scheduled| scheduled.status == "False")?;
         // Further sentences say what the scheduler has tried in vain, such as preemption.

@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! - Of a Secret that no Etcd references, nothing is kept. Of the others, only the resource version is: annotations can
-//!   contain the data.
+//! - Nothing is kept about a Secret that no Etcd references. For the others, only the resource version is kept, because
+//!   annotations can contain the Secret's data.
 //! - A reconcile [follows](SecretWatch::follow) its Secrets before it reads them. So each change is either in that read, or
 //!   is reported.
 //! - A change during an interruption of the watch is reported by the listing after it.

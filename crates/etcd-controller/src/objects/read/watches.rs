@@ -125,8 +125,8 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
     )
 }
 
-/// What `status.backupSecrets` depends on, besides the spec and the Secrets. Its own fingerprint counts, because a write that a
-/// stale cache has made look needless has to be made up for.
+/// What `status.backupSecrets` depends on, besides the spec and the Secrets. This includes the field's own fingerprint,
+/// so that a write which was skipped because of a stale cache is made later.
 pub(crate) fn backup_secrets_inputs(etcd: &Etcd) -> impl PartialEq + Serialize + use<> {
     (
         etcd.is_of_etcd_druid(),

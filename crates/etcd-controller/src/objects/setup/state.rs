@@ -1,4 +1,4 @@
-//! Where a setup stands, and how that changes. Pure. docs/design/0054-one-setup.md has the diagram.
+//! The states of a setup, and the transitions between them. Pure. docs/design/0054-one-setup.md has the diagram.
 //!
 //! Each change of the state goes through [`next`]. The callers observe an [`Event`], and carry out the [`Action`].
 //!
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Setup;
 
-/// Where the setup stands that the spec asks for.
+/// The state of the setup that the spec asks for.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "name")]
 pub(crate) enum State {
@@ -32,7 +32,8 @@ pub(crate) enum State {
     OnProbation,
     /// As `OnProbation`, for an update of Druid that has reached a member. Other clusters wait for the result.
     OnTrial { trial: Trial },
-    /// It has failed its preflight, and only the record has it. A pod that Kubernetes creates again gets the earlier setup.
+    /// It has failed its preflight, and is stored only in the record. A pod that Kubernetes creates again gets the
+    /// earlier setup.
     Withheld { wanted: Box<Setup> },
     /// A member has failed with it, but the earlier setup wouldn't work any more.
     Irreversible {
@@ -108,7 +109,7 @@ pub(crate) enum Event {
     },
 }
 
-/// How the members have fared with the applied setup.
+/// How well the members have worked with the applied setup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Experience {
     /// Whether all have served with it.

@@ -36,7 +36,7 @@ pub(crate) async fn refresh_mounts(
         let error = error_chain(&error);
         warn!(
             error,
-            "changed files reach the members only with their kubelets' next sync"
+            "failed to annotate the pods, so changed files reach the members only at the kubelet's next sync"
         );
     }
 }

@@ -56,7 +56,8 @@ pub(crate) async fn protect_secrets(
         .filter(|secret| secret.metadata.deletion_timestamp.is_some())
     {
         let note = format!(
-            "Secret {} was deleted, and stays only as long as this Etcd needs it: save a copy, or create it again",
+            "Secret {} was deleted, and its finalizer keeps it only as long as this Etcd needs it: save a copy, or \
+             create it again",
             secret.name_any()
         );
         let events = &ctx.operator.events;

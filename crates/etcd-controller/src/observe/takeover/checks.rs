@@ -88,7 +88,7 @@ impl Situation {
         messages_if([
             (
                 etcd.is_watched_by_etcd_druid(self.now),
-                "etcd-druid has written the status within the last 45 seconds: scale it to 0",
+                "etcd-druid has written the status within the last 45 seconds: scale etcd-druid to 0",
             ),
             (
                 is_suspended(etcd),
@@ -114,12 +114,13 @@ impl Situation {
             ),
             (
                 !runs_as_specified(etcd, record),
-                "the members have other ports or certificates than the spec: let etcd-druid reconcile the Etcd, or take \
-                 the change back",
+                "the members use different ports or certificates than the spec: let etcd-druid reconcile the Etcd, \
+                 or revert the change",
             ),
             (
                 !stores_as_specified(etcd, record),
-                "the members have another store or user than the spec: let etcd-druid reconcile the Etcd, or take the change back",
+                "the members use a different backup store or user than the spec: let etcd-druid reconcile the Etcd, \
+                 or revert the change",
             ),
             (
                 !is_settled(set),
@@ -127,13 +128,14 @@ impl Situation {
             ),
             (
                 template_version(set) > Some(ETCD_3_5),
-                "the members run a later etcd than 3.5: move the data with a backup",
+                "the members run a newer etcd than 3.5: move the data with a backup",
             ),
             (
                 record.upgrades && !self.may_upgrade,
                 &format!(
-                    "the members run etcd 3.4, or their image doesn't tell, and going to 3.5 closes the way back: agree \
-                     with the annotation {ALLOW_UPGRADE}=true, or the chart value takeover.allowEtcdUpgrade"
+                    "the members run etcd 3.4, or their image doesn't show the version, and the upgrade to 3.5 \
+                     can't be undone: allow it with the annotation {ALLOW_UPGRADE}=true, or the chart value \
+                     takeover.allowEtcdUpgrade"
                 ),
             ),
         ]);
@@ -167,9 +169,9 @@ impl Situation {
         let mut obstacles = messages_if([
             (
                 self.has_outgrown_etcd_druid(set, record),
-                "the members have gone to a later etcd than etcd-druid's pods run",
+                "the members were upgraded to a newer etcd than etcd-druid's pods run",
             ),
-            (!is_idle, "a change of the spec or a recovery has to end first"),
+            (!is_idle, "a change of the spec or a recovery has to finish first"),
             (
                 etcd.spec.backup.clone().readable_by_etcd_druid().compression()
                     == Some(CompressionPolicy::Zstd),
@@ -193,7 +195,7 @@ impl Situation {
             ),
             (
                 etcd.spec.backup.encryption.is_some(),
-                "etcd-backup-restore can't decrypt: remove spec.backup.encryption",
+                "etcd-backup-restore can't decrypt backups: remove spec.backup.encryption",
             ),
             (
                 client.is_some_and(|tls| tls.tls_ca_secret_ref.is_none())
@@ -251,7 +253,7 @@ pub(crate) fn changed_fields(etcd: &Etcd, set: &StatefulSet, record: &Record) ->
     ]);
     (replicas(set) > 0 && !fields.is_empty()).then(|| {
         format!(
-            "etcd-druid's pods don't know the change of {}: take it back",
+            "etcd-druid's pods wouldn't include the change of {}: revert it",
             fields.join(", ")
         )
     })
@@ -269,7 +271,7 @@ pub(crate) fn differences(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Ve
             replicas(set) == 2,
             "two members have no quorum while a pod is replaced",
         ),
-        (record.upgrades, "etcd goes to 3.5"),
+        (record.upgrades, "etcd is upgraded to 3.5"),
         (
             !is_observed(etcd),
             "changes of the spec that etcd-druid hasn't applied take effect",
@@ -279,7 +281,10 @@ pub(crate) fn differences(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Ve
             "there is no store, so no snapshot is taken first",
         ),
         (true, "the container backup-restore becomes etcd-steward"),
-        (true, "the containers' ports named server become peer and steward"),
+        (
+            true,
+            "the container ports named server are renamed to peer and steward",
+        ),
         (
             true,
             &format!(

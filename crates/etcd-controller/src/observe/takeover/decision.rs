@@ -69,8 +69,8 @@ pub(crate) fn decide(etcd: &Etcd, seen: &Situation) -> Decision {
         (None, None) if wants_hand_back && !is_complete(etcd) => left_alone(),
         (Some(set), Some(record)) if wants_hand_back => before_hand_back(etcd, seen, set, record),
         (Some(_), None) if wants_hand_back => {
-            let message =
-                "the cluster was never etcd-druid's, or has left etcd 3.5: move the data with a backup";
+            let message = "the cluster was never managed by etcd-druid, or no longer runs etcd 3.5: move the data \
+                 with a backup";
             (
                 Stage::Own,
                 Some(condition(True, reason::HAND_BACK_BLOCKED, message)),
@@ -103,8 +103,8 @@ pub(crate) fn decide(etcd: &Etcd, seen: &Situation) -> Decision {
 /// that is left to etcd-druid, which gets no such condition.
 pub(crate) fn sole_operator(etcd: &Etcd, is_druids: bool, now: Timestamp) -> Option<Condition> {
     let (status, why, message) = if is_druids && etcd.is_watched_by_etcd_druid(now) {
-        let message =
-            "etcd-druid runs, and replaces the pods at its next reconcile of this Etcd: scale it to 0";
+        let message = "etcd-druid is still running, and will replace the pods when it next reconciles this Etcd: scale \
+             etcd-druid to 0";
         (False, sole_operator::RUNS, message)
     } else {
         etcd.condition(sole_operator::TYPE).filter(|_| is_druids)?;
@@ -204,7 +204,7 @@ fn switching(seen: &Situation, set: &StatefulSet, record: Record, needs_snapshot
         Some(condition(
             False,
             reason,
-            "status.lastOperation has the current step",
+            "see status.lastOperation for the current step",
         )),
     )
 }

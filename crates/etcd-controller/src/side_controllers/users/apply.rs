@@ -143,7 +143,7 @@ impl UsersOfEtcd {
         if let Err(fault) = &applied
             && !is_expected_failure(etcd, fault.reason(), misses_members, Timestamp::now())
         {
-            // A deleted EtcdUser has no status that could say so.
+            // A deleted EtcdUser has no status in which to report this.
             let events = &self.context.events;
             events
                 .warning(etcd, "ApplyUsers", "UsersNotApplied", fault.to_string())
@@ -153,13 +153,14 @@ impl UsersOfEtcd {
     }
 }
 
-/// Why a user isn't as its EtcdUser says while another Etcd shares the cluster.
+/// Why a user in etcd differs from its EtcdUser while another Etcd shares the cluster.
 fn deferral(user: &EtcdUser, applied: &ApplyUsersResponse) -> Option<Fault> {
     let name = user.username();
     applied.deferred_users.contains(&name).then(|| {
         let cause = format!(
-            "user {name} exists with another password or other permissions, and keeps them while the cluster has voters that \
-             aren't this Etcd's: copy its password into the Secret, or give the EtcdUser another name"
+            "user {name} already exists with another password or other permissions, and isn't changed while the \
+             cluster has voters outside this Etcd: copy the user's password into the Secret, or give the EtcdUser \
+             another name"
         );
         Fault::new("InExistingCluster", cause)
     })
@@ -171,7 +172,7 @@ fn unavailable(etcd: &Etcd) -> Option<Fault> {
     let (reason, state) = if etcd.meta().deletion_timestamp.is_some() {
         (user_ready::ETCD_NOT_FOUND, "is being deleted")
     } else if etcd.spec.replicas == 0 {
-        let cause = format!("Etcd {} hibernates", etcd.name_any());
+        let cause = format!("Etcd {} is hibernated", etcd.name_any());
         return Some(Fault::intended(user_ready::ETCD_NOT_READY, cause));
     } else if etcd.is_of_etcd_druid() {
         (user_ready::ETCD_NOT_READY, "is run by etcd-druid")

@@ -209,12 +209,12 @@ impl<'a> ClientPort<'a> {
                 names::issued_client_secret(&etcd),
             );
             format!(
-                "the issuer has a new CA, which the members trust once their own certificates are renewed: to have that \
-                 now, delete the Secrets {server} and {client}, and run `druidctl reconcile {}/{etcd}`",
+                "the issuer has a new CA, which the members trust once their own certificates are renewed: to renew \
+                 them now, delete the Secrets {server} and {client}, and run `druidctl reconcile {}/{etcd}`",
                 self.etcd.namespace().unwrap_or_default()
             )
         } else {
-            "the members are yet to load a new CA".to_owned()
+            "the members haven't loaded the new CA yet".to_owned()
         };
         Fault::new(user_ready::ETCD_NOT_READY, cause)
     }

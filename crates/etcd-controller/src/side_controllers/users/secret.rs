@@ -77,7 +77,7 @@ impl<'a> Secrets<'a> {
             _ if !members.iter().any(has_followed) => Err(Fault::new(
                 user_ready::ETCD_NOT_READY,
                 format!(
-                    "the members of Etcd {} don't follow spec.etcd.clientUrlTls yet",
+                    "the members of Etcd {} haven't applied spec.etcd.clientUrlTls yet",
                     etcd.name_any()
                 ),
             )),

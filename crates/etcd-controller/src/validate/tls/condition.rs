@@ -103,7 +103,7 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
         )
     } else {
         let expiry = Timestamp::from_second(first_expiry).unwrap_or(Timestamp::MAX);
-        let message = format!("all certificates fit, and the first one expires at {expiry}");
+        let message = format!("all certificates are valid, and the first one expires at {expiry}");
         Condition::new(condition::TYPE, ConditionStatus::True, condition::VALID, message)
     };
     let previous = etcd.status.as_ref().map_or(&[][..], |status| &status.conditions);
@@ -260,11 +260,11 @@ fn check_use(
     required: &Required<'_>,
 ) -> Result<Range<i64>, (CertificateFault, String)> {
     if !has_private_key(key) {
-        let text = "needs a private key beside it, in PEM and without a passphrase".to_owned();
+        let text = "needs a private key in the same Secret, in PEM and without a passphrase".to_owned();
         return Err((CertificateFault::Invalid, text));
     }
     if !leaf.has_key(key) {
-        let text = "doesn't belong to the key beside it".to_owned();
+        let text = "doesn't match the private key in the same Secret".to_owned();
         return Err((CertificateFault::KeyMismatch, text));
     }
     let Some(accepted) = certificate.accepted_by(cas) else {
@@ -293,8 +293,8 @@ fn check_use(
     if required.looks_up_names && !leaf.leads_to(required.hosts) {
         let domain = required.hosts[0].split_once('.').map_or("", |(_, domain)| domain);
         let text = format!(
-            "must also name *.{domain}.cluster.local, with the DNS domain of the cluster, or the members without a \
-             wildcard: their peers compare the names with those of their addresses"
+            "must also name *.{domain}.cluster.local (with your cluster's DNS domain), or name each member without \
+             a wildcard: peers compare the names in a certificate with the DNS names of the member's address"
         );
         return Err((CertificateFault::NameMissing, text));
     }

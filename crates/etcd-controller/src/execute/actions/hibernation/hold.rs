@@ -181,7 +181,9 @@ fn assess(answers: &[Answer]) -> Hold {
         answer.has_served && response.is_ok_and(|response| response.stopped && response.database.is_none())
     };
     if answers.iter().any(was_killed) {
-        return Hold::Failed("an etcd that has just served didn't stop cleanly: see its log".to_owned());
+        return Hold::Failed(
+            "a member that was serving didn't stop cleanly: see the log of its etcd container".to_owned(),
+        );
     }
     if responses(answers).any(|(_, response)| !response.stopped) {
         return Hold::Running;
@@ -209,7 +211,8 @@ fn assess(answers: &[Answer]) -> Hold {
             }
         }
         _ => Hold::Failed(
-            "no majority of the members has stopped cleanly: see the logs of their etcd".to_owned(),
+            "fewer than a majority of the members stopped cleanly: see the logs of their etcd containers"
+                .to_owned(),
         ),
     }
 }

@@ -91,7 +91,7 @@ fn faults(authority: &Authority, server: &CertifiedKey, client: &CertifiedKey) -
         (
             with_certificates(ca, &swapped, client),
             condition::KEY_MISMATCH,
-            "the key beside it",
+            "doesn't match the private key",
         ),
         (
             with_certificates(ca, &issue(&other, &NAMES), client),
@@ -189,7 +189,7 @@ fn a_private_key_that_etcd_cannot_read_is_a_fault() {
         };
         let found = assess(&etcd(), &referenced, None).unwrap();
         assert_eq!(found.reason, condition::INVALID);
-        let expected = "Secret server needs a private key beside it";
+        let expected = "Secret server needs a private key in the same Secret";
         assert!(found.message.contains(expected), "{}", found.message);
     }
 }
