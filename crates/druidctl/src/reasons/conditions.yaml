@@ -1,39 +1,39 @@
 # Reasons that druidctl explains. `just generate` writes docs/reference/conditions.md from this file.
 title: Conditions
-about: "`status.reason` of an Etcd is `Recovering`, or the reason of its most important unhealthy condition, or else that of Ready. Condition types that aren't on this page were left by etcd-druid, and are no longer updated. If the feature gate `EtcdMember` is off, a member's conditions are in its Lease: where a remedy says to delete EtcdMembers, delete the Leases."
+about: "`status.reason` of an Etcd is `Recovering` during a recovery. Otherwise it is the reason of the most important unhealthy condition or, if all are healthy, the reason of Ready. Condition types that aren't on this page were left by etcd-druid, and are no longer updated. If the feature gate `EtcdMember` is off, a member's conditions are stored in its Lease: where a remedy says to delete EtcdMembers, delete the Leases."
 sections:
 
 - title: Ready
   subject: Etcd
   conditions: [Ready]
-  about: "Whether a majority of the members serves clients. If the nodes of a majority vanish, it is Unknown a minute after their last heartbeats, and False five minutes later at the latest. The reason can also be a [fault of a member](../reference/errors.md#faults-of-members) or an [error of the etcd-controller](../reference/errors.md#errors-of-the-controllers): correct that, and keep the volumes."
+  about: "Whether a majority of the members serves clients. If the nodes of a majority disappear, the condition becomes Unknown a minute after their last heartbeats, and False five minutes later at the latest. The reason can also be a [fault of a member](../reference/errors.md#faults-of-members) or an [error of the etcd-controller](../reference/errors.md#errors-of-the-controllers): fix that fault or error, and keep the volumes."
   entries:
   - reasons: [Quorate]
     with: "True"
-    meaning: A majority serves.
+    meaning: A majority of the members serves.
   - reasons: [QuorumLost]
     with: "False"
-    meaning: The cluster had a quorum, and no majority serves, so writes fail. The message names the members that don't serve, with reasons.
-    next: Bring back enough members with their volumes. If they are lost for good, run `druidctl recover NAME` to [recover the cluster](../usage/recovery.md).
+    meaning: "The cluster has lost its quorum: no majority of the members serves, so writes fail. The message lists the members that don't serve, and why."
+    next: Bring back enough members with their volumes. If they are permanently lost, run `druidctl recover NAME` to [recover the cluster](../usage/recovery.md).
   - reasons: [ClientTLSMismatch]
     with: "False"
-    meaning: "A majority serves, but with TLS for clients although the spec has none, or the reverse, and the members can't change that: the newest spec isn't reconciled, or a member refuses its configuration."
+    meaning: A majority serves clients with TLS although the spec disables it, or without TLS although the spec enables it. The members can't switch, because the newest spec isn't reconciled, or a member rejects its configuration.
     next: The message shows why. Correct the spec, or revert the change.
   - reasons: [Starting]
     with: "False"
-    meaning: The cluster forms or wakes up.
-    next: Wait. A fault replaces this reason within a minute.
+    meaning: The cluster is forming, or waking up from hibernation.
+    next: Wait. If a member has a fault, the fault replaces this reason within a minute.
   - reasons: [Corrupt]
     with: "False"
-    meaning: etcd has raised this alarm, and all members fail their probes.
-    next: Wait until the member that differs is replaced. A single member has to be [restored](../reference/conditions.md#alarms).
+    meaning: etcd has raised the alarm `CORRUPT`, and all members fail their probes.
+    next: Wait until Druid has replaced the member whose data differs. A cluster with only one member has to be [restored](../reference/conditions.md#alarms).
   - reasons: [NoEndpoints]
     with: "False"
-    meaning: Members may serve, but no pod is ready, so the client Service leads to none.
-    next: See `status.lastErrors`, and the nodes.
+    meaning: Members may serve, but no pod is ready, so the client Service has no endpoints.
+    next: Check `status.lastErrors`, and the state of the nodes.
   - reasons: [Stopping]
     with: "False"
-    meaning: The Etcd is about to hibernate, is being deleted, or a task [rewinds](../usage/rewind.md) it.
+    meaning: The Etcd is about to hibernate, is being deleted, or is being [rewound](../usage/rewind.md) by a task.
     next: See `status.lastOperation`, or the task in `status.recovery`.
   - reasons: [NoMembersInStatus]
     with: Unknown
@@ -41,21 +41,21 @@ sections:
     next: Wait. If this persists, check that the stewards reach the API server.
   - reasons: [Undecodable]
     with: Unknown
-    meaning: This version can't decode the Etcd, and does nothing for it. Its members keep running and taking backups. Apart from Ready and AllMembersReady, the status is the last one before.
+    meaning: This version of Druid can't decode the Etcd, and doesn't reconcile it. The members keep running and taking backups. Apart from Ready and AllMembersReady, the status is no longer updated.
     next: Correct the field that the message describes, or update Druid.
   - reasons: [MemberStatusStale]
     with: Unknown
-    meaning: Because of old heartbeats, it isn't known whether a majority serves.
+    meaning: The members' heartbeats are too old to tell whether a majority serves.
     next: Check the stewards and the API server. etcd itself may be healthy.
   - reasons: [NotChecked]
     with: Inactive
-    meaning: The Etcd hibernates. Its other conditions keep their status, and have this reason too. Those on backups do so only while the store and the keys stay the same. With the status Unknown, no controller has reported on a new Etcd or EtcdUser yet.
+    meaning: The Etcd is hibernated. Its other conditions keep their last status, and also get this reason. The backup conditions do so only while the store and the backup keys stay the same. If the status is Unknown, the Etcd or EtcdUser is new, and no controller has reported on it yet.
     next: To start a hibernated cluster, run `druidctl wake NAME`.
 
 - title: Reconciling
   subject: Etcd
   conditions: [Reconciling]
-  about: "Helm 4 and Flux wait while an Etcd has this condition, which is never False. It is there until the newest spec is carried out, all members serve with it, and there is no error, alarm or second cluster ID. It repeats the reason of the error or the condition that is in the way."
+  about: Helm 4 and Flux wait while an Etcd has this condition, which is never False. The condition is present until the newest spec is applied, all members serve with that spec, and there is no error, alarm or second cluster ID. Its reason is copied from the error or the condition that the Etcd is waiting on.
   entries: []
 
 - title: AllMembersReady
@@ -69,12 +69,12 @@ sections:
   - reasons: [NotAllMembersReady]
     with: "False"
     meaning: At least one member doesn't serve, or doesn't exist.
-    next: See the reason of the member in the message.
+    next: Look up the reason that the message gives for the member.
 
 - title: AllMembersUpdated
   subject: Etcd
   conditions: [AllMembersUpdated]
-  about: Whether every member runs with the newest spec. The reason can also be an [error of the etcd-controller](../reference/errors.md#errors-of-the-controllers). With False, the spec can't be rolled out, and the members run as before. With Unknown, it was rolled out, but objects that have changed since can't be corrected.
+  about: Whether every member runs with the newest spec. The reason can also be an [error of the etcd-controller](../reference/errors.md#errors-of-the-controllers). If the status is then False, the spec can't be rolled out, and the members run as before. If it is Unknown, the spec was rolled out, but Druid can't correct objects that have changed since.
   entries:
   - reasons: [AllMembersUpdated]
     with: "True"
@@ -82,7 +82,7 @@ sections:
   - reasons: [NotAllMembersUpdated]
     with: "False"
     meaning: The newest spec isn't reconciled yet, pods are being [replaced](../usage/rollouts.md), the members in the message haven't restarted their etcd yet, or not all members run the version of etcd in the spec.
-    next: Wait. If nothing moves, [find what holds the change up](../troubleshooting.md#a-change-has-no-effect).
+    next: Wait. If there is no progress, [find out what blocks the change](../troubleshooting.md#a-change-has-no-effect).
   - reasons: [UpdatePending]
     with: "False"
     meaning: Only Druid itself was updated, and the pods aren't replaced yet.
@@ -95,34 +95,34 @@ sections:
 - title: BackupReady
   subject: Etcd
   conditions: [BackupReady, FullBackupReady, DeltaBackupReady]
-  about: Whether the store that the spec names has up-to-date backups, which the keys in today's Secrets open. The reason can also be that of the [backup owner](../reference/conditions.md#backupready-of-an-etcdmember). A full snapshot is overdue when it is late by more than `etcdSnapshotTimeout`, and changes after three delta periods plus 12 minutes. FullBackupReady and DeltaBackupReady say the same for one kind of snapshot. The latter is absent if delta snapshots are off.
+  about: Whether the store in the spec contains up-to-date backups that can be read with the keys in the current Secrets. The reason can also come from the [backup owner](../reference/conditions.md#backupready-of-an-etcdmember). A full snapshot is overdue when it is late by more than `etcdSnapshotTimeout`. Changes are overdue when they aren't stored after three delta snapshot periods plus 12 minutes. FullBackupReady and DeltaBackupReady report the same for one kind of snapshot. DeltaBackupReady is absent if delta snapshots are off.
   entries:
   - reasons: [BackupSucceeded]
     with: "True"
     meaning: All backups that are due are stored. The message names the newest ones, and the time of the next full snapshot.
   - reasons: [BackupPending]
     with: Unknown
-    meaning: The first full snapshot isn't stored yet, or the first one after the Etcd was scaled up from 0. Or the etcd-controller hasn't read the Secrets with the keys yet.
+    meaning: The first full snapshot since the Etcd was created, or was scaled up from 0, isn't stored yet. Or the etcd-controller hasn't read the Secrets with the backup keys yet.
     next: Wait until the time in the message.
   - reasons: [NotEncrypted]
     with: "False"
-    meaning: The newest backups are plain text, because they or the backup owner's pod are older than `spec.backup.encryption`.
-    next: Wake the Etcd up if it hibernates, and wait until its pods are replaced. `druidctl status NAME` shows what holds that up, such as a missing Secret.
+    meaning: The newest backups are unencrypted, because they were stored, or the backup owner's pod was created, before `spec.backup.encryption` was set.
+    next: Wake the Etcd up if it is hibernated, and wait until its pods are replaced. `druidctl status NAME` shows what blocks the replacement, such as a missing Secret.
   - reasons: [OtherStore]
     with: "False"
-    meaning: The newest backups are in another store than the one that the spec and its Secret name. A restore wouldn't find them.
-    next: Keep the volumes. A running cluster stores a full snapshot when the change reaches its pods. If it hibernates, take the change back, or run `druidctl wake NAME`.
+    meaning: The newest backups are in a different store than the one that the spec and the store's Secret specify. A restore wouldn't find them.
+    next: Keep the volumes. A running cluster stores a full snapshot when the change reaches its pods. If the Etcd is hibernated, revert the change, or run `druidctl wake NAME`.
   - reasons: [EncryptionKeyMissing, NotSigned]
     with: "False"
-    meaning: The newest backups need a key that the Secret of `spec.backup.encryption` or `spec.backup.signing` doesn't have, or they lack a required signature. A restore would refuse them.
-    next: Keep the volumes. A running cluster stores a full snapshot when a new key reaches its pods. If it hibernates, put the old key back, or run `druidctl wake NAME`.
+    meaning: The newest backups need a key that the Secret of `spec.backup.encryption` or `spec.backup.signing` doesn't contain, or they lack a required signature. A restore would refuse them.
+    next: Keep the volumes. A running cluster stores a full snapshot when a new key reaches its pods. If the Etcd is hibernated, put the old key back, or run `druidctl wake NAME`.
   - reasons: [CredentialsUnavailable]
     with: "False"
-    meaning: The Secret that the store names is missing or can't be used, so a restore couldn't open the store.
+    meaning: The store's Secret is missing or can't be used, so a restore couldn't open the store.
     next: Keep the volumes, and create the Secret with [the provider's keys](../reference/stores.md#secrets).
   - reasons: [LockedOut]
     with: "False"
-    meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
+    meaning: etcd serves its clients, but Druid can't log in as a user with the role `root`, so no backups are taken.
     next: "Set `spec.etcd.authentication` to true, which needs `peerUrlTls`, and [ends the lock-out](../usage/applications.md#if-druid-is-locked-out). Or set `spec.etcd.authSecretRef` to the login of a user with the role `root`."
   - reasons: [StewardDown]
     with: "False"
@@ -131,10 +131,10 @@ sections:
   - reasons: [BackupOverdue]
     with: "False"
     meaning: There is no full snapshot, a full snapshot is overdue, or recent changes aren't known to be stored.
-    next: Check the EtcdMember of the leader, and the log of its steward. During a join, a member of this Etcd has to lead.
+    next: Check the EtcdMember of the leader, and the log of its steward. While this Etcd joins another cluster, backups are only taken if one of its own members is the leader.
   - reasons: [CompactionFailed]
     with: "False"
-    meaning: A Job couldn't compact the backups, so they may not restore either.
+    meaning: A Job couldn't compact the backups, so a restore may fail too.
     next: Read the message of the condition LastSnapshotCompactionSucceeded.
   - reasons: [BackupFailed]
     with: "False"
@@ -159,8 +159,8 @@ sections:
     next: "The steward tries to free space, and then clears the alarm. `druidctl keys top NAME` shows what fills the database. If that is live data, raise `spec.etcd.quota`, or delete keys."
   - reasons: [Corrupt]
     with: "False"
-    meaning: The data of the members in the message differs from that of the others.
-    next: Wait until the member that differs is replaced. A single member has to be [restored](../reference/conditions.md#alarms).
+    meaning: The data of the members named in the message differs from the data of the other members.
+    next: Wait until Druid has replaced the member whose data differs. A cluster with only one member has to be [restored](../reference/conditions.md#alarms).
   - reasons: [AlarmRaised]
     with: "False"
     meaning: etcd has raised an alarm that this version of Druid doesn't know.
@@ -169,27 +169,27 @@ sections:
 - title: DataVolumesReady
   subject: Etcd
   conditions: [DataVolumesReady]
-  about: Whether each member has its own volume. The message names the members whose volumes need attention. If there are several reasons, the condition has the one that is furthest down in this table.
+  about: Whether each member has its own volume. The message names the members whose volumes need attention. If several reasons apply, the condition reports the one that is listed last here.
   entries:
   - reasons: [VolumesBound]
     with: "True"
     meaning: Each member has its volume.
   - reasons: [VolumeOutgrown]
     with: "True"
-    meaning: If a database grows by another quarter, its volume lacks room for the second copy that a defragmentation or a restore writes.
+    meaning: If a database grows by another quarter, its volume will lack room for the second copy that a defragmentation or a restore writes.
     next: "[Enlarge the volumes](../usage/members.md#enlarge-volumes), or delete keys and defragment."
   - reasons: [VolumesDifferFromSpec]
     with: "True"
-    meaning: A claim requests another size or storage class than the spec, for example one of an earlier Etcd.
-    next: Smaller claims are enlarged, and [an edit of the class or to a lower size](../usage/members.md#change-the-storage-class-or-shrink-volumes) replaces the volumes. For the rest, [replace the members](../usage/members.md#replace-a-member) one at a time, or leave it.
+    meaning: A claim requests a different size or storage class than the spec, for example because an earlier Etcd has left it behind.
+    next: Druid enlarges claims that are too small, and replaces the volumes when you [change the class or lower the size](../usage/members.md#change-the-storage-class-or-shrink-volumes) in the spec. In other cases, [replace the members](../usage/members.md#replace-a-member) one at a time, or leave the volumes as they are.
   - reasons: [VolumesResizing]
     with: "True"
     meaning: Volumes are being [enlarged](../usage/members.md#enlarge-volumes).
     next: Wait.
   - reasons: [VolumeResizeNeedsRestart]
     with: "True"
-    meaning: A file system hasn't grown for three minutes while it was mounted.
-    next: "Wait: the pod is replaced, as in a rollout."
+    meaning: The file system of an enlarged volume hasn't grown within three minutes while it was mounted.
+    next: "Wait: Druid replaces the pod, as in a rollout."
   - reasons: [VolumeClaimNotFound]
     with: Unknown
     meaning: A member has no PersistentVolumeClaim with the labels of the Etcd.
@@ -201,10 +201,10 @@ sections:
   - reasons: [VolumeResizeStalled]
     with: "False"
     meaning: A volume hasn't grown for five minutes.
-    next: Run `kubectl describe pvc CLAIM`. Take the size back, or hibernate the Etcd if the storage only enlarges detached volumes.
+    next: Run `kubectl describe pvc CLAIM`. Revert the size, or hibernate the Etcd if your storage can only enlarge detached volumes.
   - reasons: [VolumeResizeFailed]
     with: "False"
-    meaning: A volume can't be enlarged. The message has the error of the provisioner.
+    meaning: A volume can't be enlarged. The message contains the error of the provisioner.
     next: Run `kubectl describe pvc CLAIM`, and correct the cause.
   - reasons: [VolumeTerminating]
     with: "False"
@@ -216,41 +216,41 @@ sections:
     next: "[Give the volume back to its member](../usage/repairs.md#a-volume-of-another-member)."
   - reasons: [VolumeLost]
     with: "False"
-    meaning: A volume doesn't exist any more, is read-only, or no node exists that can mount it. The last one is only found if the Etcd has `maintenance.replaceLostVolumesAfter`.
+    meaning: A volume doesn't exist any more, is read-only, or no node exists that can mount it. Druid only detects the last case if the Etcd sets `maintenance.replaceLostVolumesAfter`.
     next: If the other members have a quorum, replace the member whose volume is lost with `druidctl replace MEMBER`. Otherwise, [recover the cluster](../usage/recovery.md).
 
 - title: PolicyMet
   subject: Etcd
   conditions: [PolicyMet]
-  about: Whether the [policy](../security.md#the-policy) allows the spec. Absent until the profile `warn` or `restricted` finds a violation.
+  about: Whether the [policy](../security.md#the-policy) allows the spec. The condition is absent until the profile `warn` or `restricted` finds a violation.
   entries:
   - reasons: [PolicyAllows]
     with: "True"
-    meaning: No violation is left, or the installation has the default profile.
+    meaning: No violation is left, or the installation uses the default profile.
   - reasons: [PolicyWouldRefuse]
     with: "False"
     meaning: The spec is applied, but the restricted profile would refuse the fields in the message. Only the profile `warn` reports this.
-    next: Before that profile is set, change these fields, or allow them in the policy.
+    next: Before you switch to the restricted profile, change these fields, or allow them in the policy.
   - reasons: [PolicyRefused]
     with: "False"
     meaning: The restricted profile refuses the fields in the message. Running members stay as they are.
-    next: Change these fields, or have the policy allow them.
+    next: Change these fields, or allow them in the policy.
 
 - title: TLSReady
   subject: Etcd
   conditions: [TLSReady]
-  about: "Whether the [certificates of etcd](../usage/tls.md#set-up-tls) fit, and those that you provide for the stewards. The message names the field of the spec and the Secret of each fault. Absent without such certificates. The etcd-controller reports this condition, at least every 30 minutes. It renews managed certificates itself: if one of them has a fault, `status.lastErrors` shows why it couldn't."
+  about: "Whether the [certificates of etcd](../usage/tls.md#set-up-tls), and any that you provide for the stewards, are valid and usable. For each fault, the message names the field of the spec and the Secret. The condition is absent if there are no such certificates. The etcd-controller updates it at least every 30 minutes. That controller also renews managed certificates: if one of them has a fault, `status.lastErrors` shows why the renewal failed."
   entries:
   - reasons: [CertificatesValid]
     with: "True"
-    meaning: All certificates fit. The message says when the first one expires.
+    meaning: All certificates are valid and usable. The message says when the first one expires.
   - reasons: [PeerTLSSwitching]
     with: "True"
-    meaning: The members are prepared, one after the other, for switching TLS between them on or off. [AllMembersUpdated](../reference/conditions.md#allmembersupdated) shows the last step, and `peerTLSEnabled` of each EtcdMember how it serves now.
+    meaning: The members are being prepared, one after the other, for switching peer TLS on or off. [AllMembersUpdated](../reference/conditions.md#allmembersupdated) shows the last step, and `peerTLSEnabled` of each EtcdMember shows whether that member currently uses peer TLS.
     next: Wait, and bring back members that don't serve.
   - reasons: [OptionIgnored]
     with: "True"
-    meaning: The certificates fit, but etcd 3.5 ignores `skipClientSANVerification`.
+    meaning: The certificates are usable, but etcd 3.5 ignores `skipClientSANVerification`.
     next: Remove the field, or use etcd 3.6.
   - reasons: [CertificatesRotating]
     with: "True"
@@ -259,40 +259,40 @@ sections:
   - reasons: [CertificateMissing]
     with: "False"
     meaning: A Secret doesn't exist, or lacks a key.
-    next: Create it.
+    next: Create the Secret, or add the missing key.
   - reasons: [CertificateInvalid]
     with: "False"
-    meaning: A Secret holds something else than a certificate, or no private key that etcd can read.
-    next: Replace it. The key must be in PEM, without a passphrase.
+    meaning: A Secret contains something other than a certificate, or lacks a private key that etcd can read.
+    next: Replace the content of the Secret. The private key must be in PEM format, without a passphrase.
   - reasons: [CertificateExpired]
     with: "False"
-    meaning: A certificate isn't valid any more, or not yet.
+    meaning: A certificate has expired, or isn't valid yet.
     next: Put a new certificate into its Secret, and run `druidctl reconcile NAME --wait`. If it isn't valid yet, correct the clock.
   - reasons: [CertificateKeyMismatch]
     with: "False"
-    meaning: A certificate belongs to another key than the one in its Secret.
-    next: Write both together.
+    meaning: A certificate doesn't match the private key in its Secret.
+    next: Update the certificate and its private key together.
   - reasons: [CertificateAuthorityUnknown]
     with: "False"
-    meaning: The CA in the spec hasn't signed a certificate, so the other side would refuse it.
-    next: Add the CA to the bundle, or sign the certificate with it.
+    meaning: A certificate isn't signed by the CA in the spec, so the other side of the connection would reject it.
+    next: Add the signing CA to the CA bundle, or sign the certificate with the CA in the spec.
   - reasons: [CertificateNameMissing]
     with: "False"
-    meaning: A server certificate lacks hosts that are in the message.
-    next: Add them. A wildcard is enough for all members.
+    meaning: A server certificate lacks the host names that the message lists.
+    next: Add these names to the certificate. One wildcard name covers all members.
   - reasons: [CertificateUsageMissing]
     with: "False"
     meaning: The extended key usages of a certificate lack `serverAuth` or `clientAuth`. Members are servers and clients of each other, so certificates for peers need both.
-    next: Issue the certificate with them, or without any extended key usage.
+    next: Issue the certificate with these usages, or without any extended key usage.
   - reasons: [CertificateExpiresSoon]
     with: "False"
     meaning: A certificate or its CA has less than a tenth of its validity left, and less than 14 days.
-    next: Renew it. If the members still use an old certificate, bring back those that don't serve.
+    next: Renew the certificate. If the members still use an old certificate, bring back the members that don't serve.
 
 - title: ClusterIDMismatch
   subject: Etcd
   conditions: [ClusterIDMismatch]
-  about: This condition is healthy if it is False.
+  about: Whether members of the Etcd belong to different etcd clusters. Unlike other conditions, this one is healthy if it is False.
   entries:
   - reasons: [NoClusterIDMismatchDetected]
     with: "False"
@@ -313,19 +313,19 @@ sections:
   entries:
   - reasons: [Restored]
     with: "True"
-    meaning: The cluster began with the snapshots in the message.
+    meaning: The cluster was created from the snapshots that the message names.
   - reasons: [RestorePending]
     with: "False"
-    meaning: The restore hasn't ended.
+    meaning: The restore hasn't finished yet.
     next: Wait, or see `status.lastErrors`.
   - reasons: [RestoreSourceUnusable]
     with: "False"
-    meaning: The store, the point or a key isn't found, or the backups are damaged.
+    meaning: The source store, the restore point or a backup key wasn't found, or the backups are damaged.
     next: Correct what the message names. If it lists timelines, pick one in `spec.restoreFrom.point.timeline`.
   - reasons: [HasOwnData]
     with: "False"
-    meaning: The Etcd's volumes or its own store had data, so the source wasn't used.
-    next: "To keep the data, remove the field. To get that of the source, [refresh the clone](../usage/new-from-existing.md#refresh-a-clone)."
+    meaning: The Etcd's volumes or its own store already contained data, so the source wasn't used.
+    next: To keep the existing data, remove `spec.restoreFrom`. To get the data of the source instead, [refresh the clone](../usage/new-from-existing.md#refresh-a-clone).
 
 - title: BootstrappedWithExistingCluster
   subject: Etcd
@@ -334,7 +334,7 @@ sections:
   entries:
   - reasons: [BootstrapSucceeded]
     with: "True"
-    meaning: All members have joined. It stays so.
+    meaning: All members have joined. The condition stays True from now on.
   - reasons: [BootstrapPending]
     with: "False"
     meaning: No member has found the existing cluster yet.
@@ -346,19 +346,19 @@ sections:
   - reasons: [HasOwnData]
     with: Unknown
     meaning: Members have started on volumes of an earlier Etcd.
-    next: If `status.clusterID` isn't the existing cluster's, create the Etcd again without the claims.
+    next: If `status.clusterID` isn't the ID of the existing cluster, delete the Etcd and its claims, and create the Etcd again.
 
 - title: MembersSpread
   subject: Etcd
   conditions: [MembersSpread]
-  about: Whether the quorum survives the loss of any node. Absent for a single member. It doesn't affect `status.reason`.
+  about: Whether the quorum survives the loss of any node. The condition is absent if there is only one member. It doesn't affect `status.reason`.
   entries:
   - reasons: [SpreadOverNodes]
     with: "True"
-    meaning: No node has a majority of the members.
+    meaning: No node runs a majority of the members.
   - reasons: [MajorityOnOneNode]
     with: "False"
-    meaning: The node in the message has a majority of the members.
+    meaning: The node in the message runs a majority of the members.
     next: Add nodes or set `schedulingConstraints`. Then delete the pods one at a time, or [replace the members](../usage/members.md#replace-a-member) if their volumes are local.
   - reasons: [PodsNotScheduled]
     with: Unknown
@@ -372,16 +372,16 @@ sections:
   entries:
   - reasons: [TakeoverPossible]
     with: "False"
-    meaning: The cluster is still etcd-druid's, and can be taken over. The message says what will differ.
+    meaning: The cluster is still managed by etcd-druid, and can be taken over. The message says what will change.
     next: Run `druidctl takeover NAME`.
   - reasons: [TakeoverBlocked]
     with: "False"
-    meaning: A move between the operators can't begin or go on.
+    meaning: A takeover or a hand-back can't start or continue.
     next: Do what the message says.
   - reasons: [TakingOver, HandingBack]
     with: "False"
-    meaning: The cluster moves between the operators, and `status.lastOperation` has the step.
-    next: Wait. After `SnapshotBeforeMoveFailed`, repair the access to etcd or the store.
+    meaning: A takeover or a hand-back is in progress. `status.lastOperation` shows the current step.
+    next: Wait. If you see the error `SnapshotBeforeMoveFailed`, repair the access to etcd or the store.
   - reasons: [MembersStarting]
     with: Unknown
     meaning: etcd-druid's pods are gone, and not all new ones are ready.
@@ -392,13 +392,13 @@ sections:
   - reasons: [HandBackBlocked]
     with: "True"
     meaning: The cluster can't be handed back, so Druid keeps running it.
-    next: Do what the message says, or set the label back.
+    next: Do what the message says, or revert the label that requested the hand-back.
   - reasons: [HandedBack]
     with: "False"
-    meaning: The label leaves the cluster to etcd-druid.
+    meaning: "The cluster was handed back: the Etcd's operator label assigns it to etcd-druid."
   - reasons: [MembersExternallyManaged]
     with: "False"
-    meaning: The Etcd has `spec.externallyManagedMemberAddresses`. Druid creates nothing for it, and rejects its tasks.
+    meaning: The Etcd sets `spec.externallyManagedMemberAddresses`. Druid creates nothing for it, and rejects its tasks.
     next: Run it with etcd-druid, in a Kubernetes cluster without Druid.
 
 - title: SoleOperator
@@ -408,7 +408,7 @@ sections:
   entries:
   - reasons: [EtcdDruidRuns]
     with: "False"
-    meaning: etcd-druid has written the status within the last 45 seconds. Its next reconcile replaces the pods with its own.
+    meaning: etcd-druid has written the status within the last 45 seconds. When etcd-druid next reconciles the Etcd, it replaces Druid's pods with its own.
     next: Stop etcd-druid, as [the runbook](../runbooks/EtcdDruidRuns.md) says.
   - reasons: [EtcdDruidStopped]
     with: "True"
@@ -421,7 +421,7 @@ sections:
   entries:
   - reasons: [DefaultImagesUsed]
     with: "True"
-    meaning: The spec names an image of etcd-druid, in whose place Druid runs its default.
+    meaning: The spec names an image of etcd-druid. Druid runs its own default image instead.
 
 - title: LastSnapshotCompactionSucceeded
   subject: Etcd
@@ -433,7 +433,7 @@ sections:
     meaning: A Job compacted the snapshots, or backups were switched off.
   - reasons: [FullSnapshotTakenSuccessfully]
     with: "True"
-    meaning: A full snapshot was taken instead.
+    meaning: A full snapshot was taken instead of a compaction.
   - reasons: [ErrorTriggeringFullSnapshot]
     with: "False"
     meaning: The full snapshot failed.
@@ -448,8 +448,8 @@ sections:
     next: Provide more capacity, or set a priority class.
   - reasons: [ProcessFailure]
     with: "False"
-    meaning: The compaction failed. The message has the error.
-    next: It is repeated; after three failures, a full snapshot follows.
+    meaning: The compaction failed. The message contains the error.
+    next: Druid retries the compaction. After three failures, it takes a full snapshot instead.
   - reasons: [ChainDamaged]
     with: "False"
     meaning: Snapshots are damaged or missing.
@@ -457,19 +457,19 @@ sections:
   - reasons: [PolicyRefused, NotOurs]
     with: "False"
     meaning: The Job isn't created, because the [policy](../security.md#the-policy) refuses it, or its ServiceAccount isn't Druid's.
-    next: Change the fields that the message names, or have the policy allow them. Delete or rename a ServiceAccount that isn't Druid's.
+    next: Change the fields that the message names, or allow them in the policy. Delete or rename a ServiceAccount that isn't Druid's.
   - reasons: [QuotaExceeded, Unschedulable, PodNotStarted]
     with: "False"
-    meaning: The pod of the Job can't start. The message is that of Kubernetes.
+    meaning: The pod of the Job can't start. The message quotes Kubernetes.
     next: Raise the ResourceQuota, or change `spec.backup.snapshotCompaction.resources` and delete the Job.
   - reasons: [Unknown]
     with: "False"
-    meaning: The Job failed, and its pod has no reason.
+    meaning: The Job failed, and its pod reports no reason.
     next: Run `kubectl describe job <etcd>-compactor`.
 
 - title: Members in the status of an Etcd
   subject: Member
-  about: "`status.members[].status` and `.reason`. If the member has reported why it doesn't serve, the reason is that of its condition [Ready](../reference/conditions.md#ready-of-an-etcdmember) or [Initialized](../reference/conditions.md#initialized-of-an-etcdmember)."
+  about: These values appear in `status.members[].status` and `status.members[].reason`. If the member has reported why it doesn't serve, the reason comes from its condition [Ready](../reference/conditions.md#ready-of-an-etcdmember) or [Initialized](../reference/conditions.md#initialized-of-an-etcdmember).
   entries:
   - reasons: [Serving]
     with: Ready
@@ -500,7 +500,7 @@ sections:
     next: Check the node, the steward and its permissions.
   - reasons: [NodeNotReady]
     with: NotReady
-    meaning: The heartbeats have ended, and the node doesn't report to Kubernetes.
+    meaning: The member has stopped sending heartbeats, and its node doesn't report to Kubernetes.
     next: Bring the node back. Or make sure that it is off, and delete its Node object.
   - reasons: [LeaseExpired]
     with: Unknown
@@ -512,7 +512,7 @@ sections:
     next: Wait; check the log of the steward.
   - reasons: [EtcdMemberUnreadable]
     with: Unknown
-    meaning: The EtcdMember has content that this version can't read.
+    meaning: The EtcdMember has content that this version of Druid can't read.
     next: Run controllers and stewards with the same version.
 
 - title: Ready of an EtcdMember
@@ -534,7 +534,7 @@ sections:
   - reasons: [QuorumMissing]
     with: "False"
     meaning: etcd has started, and waits for a quorum of the voters in its data. The message names the voters that can't be reached, or that aren't members of this Etcd.
-    next: Bring them back with their volumes, or set `spec.replicas` as the message says.
+    next: Bring those voters back with their volumes, or set `spec.replicas` as the message says.
   - reasons: [CorruptAlarm]
     with: "False"
     meaning: The cluster has a quorum, but refuses writes because a member has the alarm `CORRUPT`.
@@ -545,13 +545,13 @@ sections:
     next: Check the other members, the network between them, and the disk.
   - reasons: [NotServing]
     with: "False"
-    meaning: etcd isn't running, exits soon after each start, or doesn't answer. The message shows why. With TLS, it doesn't answer its steward unless the server certificate contains `<etcd>-local`. If it hangs, it is restarted after a minute. Learners aren't promoted in this state.
+    meaning: etcd isn't running, exits soon after each start, or doesn't answer. The message shows why. With TLS, the steward can't connect to etcd unless the server certificate contains `<etcd>-local`. If etcd hangs, it is restarted after a minute. Learners aren't promoted in this state.
     next: Run `druidctl logs NAME --member MEMBER -c etcd`.
 
 - title: Initialized of an EtcdMember
   subject: Member
   conditions: [Initialized]
-  about: This condition is False while etcd can't be started. The steward tries again at least every 10 s, and after a failed restore every 5 minutes. After 20 s, it publishes an Event. If a restore can't read the store, the reason is [that of the store](../reference/errors.md#reasons-of-stores).
+  about: This condition is False while etcd can't be started. The steward retries at least every 10 s, or every 5 minutes after a failed restore. After 20 s, the steward publishes an Event. If a restore can't read the store, the reason is [that of the store](../reference/errors.md#reasons-of-stores).
   entries:
   - reasons: [Done]
     with: "True"
@@ -570,52 +570,52 @@ sections:
     next: "Check the volume, its owner and its file modes. The steward doesn't follow links on the volume: replace a link by the data, and find out who created it."
   - reasons: [RecordUnreadable]
     with: "False"
-    meaning: The API server can't be asked whether this cluster has formed before, and how many members it has.
+    meaning: The steward can't read from the API server whether this cluster has formed before, and how many members it has.
     next: Check the API server, and the Role `druid.gardener.cloud:etcd:<etcd>`.
   - reasons: [ConfigOutdated]
     with: "False"
-    meaning: The data of this member is missing or damaged, and the Etcd has more members than its configuration lists. They may run the cluster, so nothing is restored.
+    meaning: The data of this member is missing or damaged, and the Etcd has more members than this member's configuration file lists. Those members may be running the cluster, so the backups aren't restored.
     next: "Wait: the kubelet updates the files within about a minute. If it doesn't, delete the pod."
   - reasons: [StoreUnreachable]
     with: "False"
-    meaning: The store can't be searched for backups. The message shows why. Until it can, no cluster is formed or restored.
+    meaning: The store can't be searched for backups. The message shows why. Until the store can be read, no cluster is formed or restored.
     next: Check the network to the store, its endpoint and its credentials.
   - reasons: [PeersUnreachable]
     with: "False"
     meaning: The data of this member is missing or damaged, and the other voters have no quorum without it. The message shows how many serve, how many are needed, and what each has reported about its volume.
-    next: The data is missing or damaged here. Bring back the volumes of a majority. If they are lost, run `druidctl recover NAME`.
+    next: This member's data is missing or damaged. Bring back the volumes of a majority. If they are lost, run `druidctl recover NAME`.
   - reasons: [MembersUnknown]
     with: "False"
-    meaning: "No member has recorded a cluster, this one has no data, and not all others have reported that they have none either. The message shows what each has reported."
-    next: Start the other members. A volume that isn't mounted yet may have the data, so both a restore and an empty start wait for all. If one can't run, create the Etcd with one replica, and scale it out.
+    meaning: No member has recorded a cluster ID, this member has no data, and some other members haven't yet reported that they have no data either. The message shows what each member has reported.
+    next: Start the other members. A volume that isn't mounted yet may contain the data, so Druid waits for all members before it restores the backups or starts an empty cluster. If a member can't run, create the Etcd with one replica, and scale it out.
   - reasons: [DataUnconfirmed]
     with: "False"
-    meaning: "The data is intact, and could serve without the other members. But they have another cluster's data, or haven't reported their data. The message names the clusters. Or its cluster has never served, and the other members or the store don't answer. Or the Etcd was created again: its [store can't be read](../usage/repairs.md#a-namespace-from-a-backup), a member hasn't reported its volume yet, or members with newer data get two minutes to elect a leader."
-    next: Start the other members, or repair the store. If they have data of different clusters, choose one, and give the others empty volumes.
+    meaning: The member's data is intact, but the steward can't confirm that it is the right data to start on. There are three cases. First, the member could serve without the other members, but they have another cluster's data, or haven't reported their data; the message names the clusters. Second, the member's cluster has never served, and the other members or the store don't answer. Third, the Etcd was created again, and its [store can't be read](../usage/repairs.md#a-namespace-from-a-backup), a member hasn't reported its volume yet, or members with newer data are given two minutes to elect a leader.
+    next: Start the other members, or repair the store. If the members have data of different clusters, choose one cluster, and give the remaining members empty volumes.
   - reasons: [DataOfOtherCluster]
     with: "False"
-    meaning: The data is intact, but doesn't belong to the cluster that this Etcd has recorded, or that is running; or a restore, a rewind or a recovery has replaced its cluster. It isn't changed. The message names both clusters.
-    next: "Bring the members of the recorded cluster back: this member joins them, and moves its data aside. If this data is the right one, [recover from it](../usage/repairs.md#volumes-of-a-replaced-cluster)."
+    meaning: The member's data is intact, but doesn't belong to the cluster that this Etcd has recorded, or to the cluster that is running. Or a restore, a rewind or a recovery has replaced the cluster that the data belongs to. The data is left untouched. The message names both clusters.
+    next: "Bring the members of the recorded cluster back: this member then joins them, and moves its data aside. If this member's data is the data that you want, [recover from it](../usage/repairs.md#volumes-of-a-replaced-cluster)."
   - reasons: [FirstMemberRestoring]
     with: "False"
-    meaning: The member with ordinal 0 restores first.
-    next: See that member.
+    meaning: This member is waiting for the member with ordinal 0 to restore the backups.
+    next: Check the conditions of the member with ordinal 0.
   - reasons: [RestoreSourceUnusable]
     with: "False"
     meaning: "`spec.restoreFrom` can't be restored."
     next: Correct what the message names.
   - reasons: [ExistingClusterNotFound]
     with: "False"
-    meaning: The cluster has voters that are no members of this Etcd, and no quorum answers at the endpoints of `bootstrapWithExistingCluster`, or at those in `status.foreignVoters` of the EtcdMembers.
-    next: Check the network and certificates. If those members are gone for good, remove the field, and delete the EtcdMembers and claims with outdated data. The backups are then restored.
+    meaning: The cluster has voters that aren't members of this Etcd, and no quorum answers at the endpoints of `bootstrapWithExistingCluster`, or at those in `status.foreignVoters` of the EtcdMembers.
+    next: Check the network and certificates. If those members are permanently lost, remove `bootstrapWithExistingCluster`, and delete the EtcdMembers and claims with outdated data. The backups are then restored.
   - reasons: [NoClusterToJoin]
     with: "False"
     meaning: The member was added by scaling out, and no cluster answers.
     next: Bring the other members back.
   - reasons: [ScaledIn]
     with: "False"
-    meaning: The Etcd is scaled in or deleted, or the member gets a new volume, and it leaves the cluster. Or it was removed while members of another Etcd vote.
-    next: "Wait: the pod is deleted. If this persists, see `status.lastErrors` of the Etcd. After a move, delete the Etcd. To have the member join again instead, delete its claim and its pod."
+    meaning: The member is leaving the cluster, because the Etcd is scaled in or deleted, or the member gets a new volume. Or the member was removed from a cluster in which members of another Etcd vote.
+    next: "Wait: the pod is deleted. If this persists, see `status.lastErrors` of the Etcd. If the cluster has moved to another Etcd, delete this Etcd. To have the member join again instead, delete its claim and its pod."
   - reasons: [Recovering]
     with: "False"
     meaning: etcd is stopped for a [recovery](../usage/recovery.md). Meanwhile, this is also the reason of the Etcd.
@@ -623,18 +623,18 @@ sections:
   - reasons: [WaitingToJoin]
     with: "False"
     meaning: The cluster can't be reached, or refuses the member.
-    next: "Wait: the cluster accepts one learner at a time. With `unhealthy cluster`, bring back the voter that is down, without which an older patch release of etcd accepts no member."
+    next: "Wait: the cluster accepts one learner at a time. If the message says `unhealthy cluster`, bring back the voter that is down: older patch releases of etcd accept no new member until then."
   - reasons: [WrongVolume]
     with: "False"
     meaning: The volume belongs to another member. Nothing was written to it.
     next: "[Mount the right volume](../usage/repairs.md#a-volume-of-another-member)."
   - reasons: [DataStale]
     with: "False"
-    meaning: "The volume was put back to an earlier state: it has less of the Raft log than the member had stored according to its Lease (annotation `druid.gardener.cloud/raft-index`), or it is from before a scale-out of a single member; and no quorum of the others serves."
+    meaning: The volume was reverted to an earlier state, and the other members don't serve with a quorum. Either the volume contains less of the Raft log than the member had stored according to its Lease (annotation `druid.gardener.cloud/raft-index`), or it dates from before the cluster was scaled out from a single member.
     next: Mount the newest volume, bring other members back, or [recover from what is left](../usage/repairs.md#volumes-in-an-earlier-state).
   - reasons: [DataAhead]
     with: "False"
-    meaning: "etcd panics, because a quorum of the others lacks committed entries that this member has: their volumes were put back to an earlier state. Or they run a cluster that this member's has replaced."
+    meaning: "etcd panics, because a quorum of the others lacks committed entries that this member has: their volumes were reverted to an earlier state. Or the others run an old cluster that this member's cluster has replaced."
     next: "[Choose](../usage/repairs.md#volumes-in-an-earlier-state) which data to keep. This member may have the only copy of later writes."
   - reasons: [WrongCluster]
     with: "False"
@@ -642,35 +642,35 @@ sections:
     next: "Check the addresses: `steward.yaml`, DNS, Services. The steward has changed nothing in that cluster."
   - reasons: [BackupsBehind]
     with: "False"
-    meaning: The backups end before the revision that the members had stored. Snapshots were removed, or this is another store. Or they end in a history that a rewind or a recovery has given up.
-    next: Put them back, or accept these backups in a [recovery](../usage/recovery.md) from `Backup`. After a rewind, [repeat the rewind](../usage/rewind.md#if-all-volumes-are-lost-meanwhile).
+    meaning: The backups end before the revision that the members had stored. Snapshots were removed, or this is a different store. Or the backups end in a part of a timeline that a rewind or a recovery has abandoned.
+    next: Put the missing snapshots back, or accept these backups in a [recovery](../usage/recovery.md) from `Backup`. After a rewind, [repeat the rewind](../usage/rewind.md#if-all-volumes-are-lost-meanwhile).
   - reasons: [ForeignBackups]
     with: "False"
-    meaning: The backups in the store are of an Etcd with another namespace or name, or of a cluster that the members don't know.
-    next: Give this Etcd a prefix of its own, or put its backups back. To use those of the other one, name them in `spec.restoreFrom`, or start a [recovery](../usage/recovery.md).
+    meaning: The backups in the store belong to an Etcd with another namespace or name, or to a cluster that the members don't know.
+    next: Give this Etcd a prefix of its own, or put its backups back. To use the backups of the other Etcd, name their store in `spec.restoreFrom`, or start a [recovery](../usage/recovery.md).
   - reasons: [TimelineUnclear]
     with: "False"
     meaning: The store has several [timelines](../reference/snapshots.md#timelines) that could be this Etcd's. The message lists them.
-    next: Create the Etcd again with a new prefix. Name the store in `spec.restoreFrom`, and the right timeline in its `point.timeline`.
+    next: Create the Etcd again with a new prefix. Name the old store in `spec.restoreFrom`, and the right timeline in its `point.timeline`.
   - reasons: [BackupsCollapsed]
     with: "False"
     meaning: The newest state in the backups has lost most of its keys. The message names the last good revision, and its timeline.
-    next: Create the Etcd again with a new prefix. Name the store in `spec.restoreFrom`, and that `timeline` and `revision` in its `point`. Or accept the newest state in a [recovery](../usage/recovery.md) from `Backup`.
+    next: Create the Etcd again with a new prefix. Name the old store in `spec.restoreFrom`, and copy the `timeline` and `revision` from the message into its `point`. Or accept the newest state in a [recovery](../usage/recovery.md) from `Backup`.
   - reasons: [NewerDatabase]
     with: "False"
-    meaning: No member can start on its data, but a damaged data directory has an intact database that is newer than the backups.
-    next: Choose between them in a [recovery](../usage/recovery.md).
+    meaning: No member can start on its data, but a damaged data directory contains an intact database that is newer than the backups.
+    next: Choose between that database and the backups in a [recovery](../usage/recovery.md).
   - reasons: [DataLost]
     with: "False"
     meaning: The data of all members is lost, and there is no backup.
     next: Find a volume with the data, or [start with an empty cluster](../usage/repairs.md#start-with-an-empty-cluster).
   - reasons: [DataCorrupt]
     with: "False"
-    meaning: No member has usable data, that of at least one is damaged, and there is no backup.
-    next: "[Restore its database](../usage/repairs.md#damaged-data-without-a-backup), which may be intact; or move the data away, and [start with an empty cluster](../usage/repairs.md#start-with-an-empty-cluster)."
+    meaning: No member has usable data, the data of at least one member is damaged, and there is no backup.
+    next: "[Restore the database of the damaged member](../usage/repairs.md#damaged-data-without-a-backup), which may be intact; or move the data away, and [start with an empty cluster](../usage/repairs.md#start-with-an-empty-cluster)."
   - reasons: [PeerTLSMismatch]
     with: "False"
-    meaning: The configuration enables TLS between the peers, but the cluster has recorded URLs without TLS, or the reverse, and not all members can reach both. For example, the Etcd was created again on volumes of a cluster with another setting. etcd isn't started.
+    meaning: The configuration enables TLS between the peers, but the cluster has recorded URLs without TLS, or the reverse, and not all members can connect to peers both with and without TLS. For example, the Etcd was created again on the volumes of a cluster with a different setting for peer TLS. etcd isn't started.
     next: Revert or remove `spec.etcd.peerUrlTls`, as the message says.
   - reasons: [CertificateMissing]
     with: "False"
@@ -678,39 +678,39 @@ sections:
     next: Check that the Secrets in the spec exist, and `status.lastErrors`.
   - reasons: [InvalidConfiguration]
     with: "False"
-    meaning: The configuration file of etcd is missing or isn't valid YAML, or the restored cluster can't be described.
+    meaning: The configuration file of etcd is missing or isn't valid YAML, or the members of the restored cluster can't be derived from it.
     next: Check the ConfigMap `<etcd>-config`.
   - reasons: [VolumeUnwritable]
     with: "False"
-    meaning: The steward can't write to the volume. As the reason of `Ready`, etcd exits because the volume is full.
-    next: If the volume is full, [enlarge it](../usage/members.md#enlarge-volumes), and the member starts again by itself. Otherwise, check its `fsGroup`.
+    meaning: The steward can't write to the volume. If this is the reason of the condition `Ready`, etcd exits because the volume is full.
+    next: If the volume is full, [enlarge it](../usage/members.md#enlarge-volumes), and the member starts again by itself. Otherwise, check the pod's `fsGroup`.
   - reasons: [VolumeReadOnly]
     with: "False"
     meaning: The volume is mounted read-only. Linux does this after errors of the disk.
     next: Check the disk and the log of the node. If the disk is broken, treat the volume as [lost](../usage/members.md#replace-a-member).
   - reasons: [RecordUnwritable]
     with: "False"
-    meaning: The decision can't be recorded in the EtcdMember.
+    meaning: The steward can't record in the EtcdMember how this member gets its data.
     next: Check the API server and the Role.
   - reasons: [ChainDamaged]
     with: "False"
-    meaning: The cluster has to be restored, but the snapshots don't form a chain. The message names the object and the missing revisions. If other snapshots had all revisions, the steward would use those, and report what it left out.
-    next: Run `druidctl backups verify NAME`, and see [damaged snapshots](../reference/damage.md). Run `etcd-steward restore --fallback` to see what can be restored. To continue without a damaged object, [take it out of use](../usage/repairs.md#take-backups-out-of-use); to start with an empty cluster, move everything, including the manifests. If the message names a signing key, add it to the Secret of `spec.backup.signing`.
+    meaning: "The cluster has to be restored, but the snapshots don't form a chain. The message names the object and the missing revisions. No other snapshots cover these revisions: if they did, the steward would use them, and report what it skipped."
+    next: Run `druidctl backups verify NAME`, and see [damaged snapshots](../reference/damage.md). Run `etcd-steward restore --fallback` to see what can be restored. To continue without a damaged object, [take it out of use](../usage/repairs.md#take-backups-out-of-use); to start with an empty cluster, move all backups away, including the snapshot manifests. If the message names a signing key, add it to the Secret of `spec.backup.signing`.
   - reasons: [AuthenticationLost]
     with: "False"
-    meaning: Authentication is off in the newest usable full snapshot, but the cluster enabled it later, or may have.
-    next: Set `spec.etcd.authentication` to true, with `peerUrlTls`, so that the data comes back with authentication on. To restore it without, set `spec.backup.restoreWithoutAuthentication`.
+    meaning: Authentication is off in the newest usable full snapshot, but the cluster has enabled it since, or may have enabled it.
+    next: Set `spec.etcd.authentication` to true, with `peerUrlTls`, so that the data comes back with authentication on. To restore the data without authentication, set `spec.backup.restoreWithoutAuthentication`.
   - reasons: [CredentialsMissing]
     with: "False"
-    meaning: Authentication is on in the backups, and their users accept no login of the steward with the role `root`.
-    next: Set `spec.etcd.authentication` to true, or `spec.etcd.authSecretRef` to a Secret with the name and the password that a user with the role `root` had then.
+    meaning: Authentication is on in the backups, and the steward has no login that the backed-up data accepts for a user with the role `root`.
+    next: Set `spec.etcd.authentication` to true, or `spec.etcd.authSecretRef` to a Secret with the name and the password that a user with the role `root` had when the backups were taken.
   - reasons: [VolumeTooSmall]
     with: "False"
     meaning: The volume has no room for the restored data.
     next: Raise `spec.storageCapacity`, or free space on the volume.
   - reasons: [RestorationFailed]
     with: "False"
-    meaning: An object is damaged, or the result can't be written.
+    meaning: A snapshot is damaged, or the restored data can't be written.
     next: Run `druidctl backups verify NAME`. If the backups are intact, free space on the volume.
   - reasons: [ManifestPending]
     with: "False"
@@ -718,12 +718,12 @@ sections:
     next: Wait. After a minute, the snapshot is treated as unsigned.
   - reasons: [BrokenOff]
     with: "False"
-    meaning: The restore was interrupted; or other members or their data came back before it was complete, so that its result wasn't used.
+    meaning: The restore was interrupted. Or other members or their data came back before the restore was complete, so its result was discarded.
     next: "Wait: the steward tries again."
   - reasons: [RecoverySourceUnusable]
     with: "False"
-    meaning: The data that a recovery was to use is gone, is damaged, isn't what was checked, or doesn't fit the Etcd's keys, credentials, quota or volume.
-    next: "The task fails: choose another source."
+    meaning: The data source of a recovery is gone, is damaged, has changed since it was checked, or doesn't fit the Etcd's backup keys, credentials, quota or volume.
+    next: The task fails. Start another recovery from a different source.
   - reasons: [NoStore]
     with: "False"
     meaning: The cluster has to be restored, but the Etcd has no store.
@@ -732,7 +732,7 @@ sections:
 - title: Restarting of an EtcdMember
   subject: Member
   conditions: [Restarting]
-  about: This condition exists only while etcd doesn't run with its newest configuration, has to end the watches of revoked users, or the member is drained.
+  about: This condition exists only while etcd doesn't run with its newest configuration, while etcd needs a restart to end the watches of revoked users, or while the member is drained.
   entries:
   - reasons: [ConfigurationChanged]
     with: "True"
@@ -740,7 +740,7 @@ sections:
     next: "If this persists, check the log of the etcd container: etcd may reject an option."
   - reasons: [AccessRevoked]
     with: "True or False"
-    meaning: Somebody has [lost access](../usage/applications.md#change-or-end-the-access), and only a restart of etcd ends their watches. With False, the member waits for its turn.
+    meaning: Somebody has [lost access](../usage/applications.md#change-or-end-the-access), and only a restart of etcd ends their watches. If the status is False, the member is waiting for its turn to restart.
     next: If this persists, bring back the members that don't serve.
   - reasons: [Drained]
     with: "True"
@@ -748,7 +748,7 @@ sections:
     next: Wait until the defragmentation or the removal has ended.
   - reasons: [PeerTLSMismatch]
     with: "False"
-    meaning: The new configuration switches TLS between the peers on or off, but not all members can reach peers of both kinds. etcd keeps running with the old configuration.
+    meaning: The new configuration switches TLS between the peers on or off, but not all members can connect to peers both with and without TLS. etcd keeps running with the old configuration.
     next: Check whether etcd-controller and stewards have compatible versions. Revert or remove `spec.etcd.peerUrlTls`, as the message says.
   - reasons: [WaitingForTurn]
     with: "False"
@@ -758,21 +758,21 @@ sections:
 - title: LoginAccepted of an EtcdMember
   subject: Member
   conditions: [LoginAccepted]
-  about: This condition exists only while the member's database has authentication on, and refuses the login that the spec gives. The Etcd repeats it in `status.lastErrors`.
+  about: This condition exists only while the member's database has authentication on, and rejects the login from the spec. The Etcd reports this in `status.lastErrors`.
   entries:
   - reasons: [LoginRefused]
     with: "False"
-    meaning: The steward goes on with an earlier login. That is lost if the Secret `<etcd>-steward-tls` is deleted.
+    meaning: The steward continues with an earlier login, which is lost if the Secret `<etcd>-steward-tls` is deleted.
     next: Correct `spec.etcd.authSecretRef` or its Secret, or set `spec.etcd.authentication` to true.
   - reasons: [LockedOut]
     with: "False"
-    meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
+    meaning: etcd serves its clients, but Druid can't log in as a user with the role `root`, so no backups are taken.
     next: "Set `spec.etcd.authentication` to true, which needs `peerUrlTls`, and [ends the lock-out](../usage/applications.md#if-druid-is-locked-out). Or set `spec.etcd.authSecretRef` to the login of a user with the role `root`."
 
 - title: BackupVerified of an EtcdMember
   subject: Member
   conditions: [BackupVerified]
-  about: The backup owner reports this condition after it has read back the newest chain. The Etcd repeats it.
+  about: The backup owner reports this condition after it has read back the newest chain. The condition is copied to the Etcd.
   entries:
   - reasons: [Verified]
     with: "True"
@@ -787,11 +787,11 @@ sections:
     next: Put [the key](../usage/encryption.md) back into the Secret of `spec.backup.encryption`. Its backups can't be read without it.
   - reasons: [SnapshotTooLarge]
     with: Unknown
-    meaning: A snapshot of the newest chain inflates beyond [the limit](../reference/limits.md). A full snapshot begins a new chain.
+    meaning: A snapshot of the newest chain decompresses to more than [the limit](../reference/limits.md). A full snapshot begins a new chain.
     next: Raise `spec.etcd.quota`, to keep the earlier backups usable.
   - reasons: [AuthenticationLost, CredentialsMissing]
     with: "False"
-    meaning: The newest chain is intact, but a restore would refuse it, because its authentication and `spec.etcd.authSecretRef` don't agree.
+    meaning: The newest chain is intact, but a restore would refuse it, because the authentication settings in the backups don't match `spec.etcd.authSecretRef`.
     next: If the login of `spec.etcd.authSecretRef` is wrong, correct its Secret. Otherwise set `spec.etcd.authentication` to true, or switch authentication off and remove that field.
   - reasons: [ChainUnreadable]
     with: Unknown
@@ -801,22 +801,22 @@ sections:
 - title: BackupPlausible of an EtcdMember
   subject: Member
   conditions: [BackupPlausible]
-  about: The backup owner reports this condition after it has compared a full snapshot with the previous one. The Etcd repeats it. The condition becomes True again when the keys are back, or when delta snapshots explain why they are gone.
+  about: The backup owner reports this condition after it has compared a full snapshot with the previous one. The condition is copied to the Etcd. The condition becomes True again when the keys are back, or when delta snapshots explain why they are gone.
   entries:
   - reasons: [KeysAccountedFor]
     with: "True"
-    meaning: The newest full snapshot has at least half of the keys of the previous one, or of those that follow from the delta snapshots since then; or somebody has accepted that it has fewer.
+    meaning: "The number of keys in the newest full snapshot is plausible: it is at least half of the number in the previous full snapshot, or half of the number expected from the delta snapshots since then. Or somebody has accepted the lower number."
   - reasons: [EncryptionKeyMissing]
     with: Unknown
-    meaning: The deltas between two full snapshots can't be decrypted, so no older backups are deleted.
+    meaning: The delta snapshots between two full snapshots can't be decrypted, so no older backups are deleted.
     next: Put [the key](../usage/encryption.md) back, or delete the snapshots that need it.
   - reasons: [SnapshotTooLarge]
     with: Unknown
-    meaning: A delta inflates beyond [the limit](../reference/limits.md), so no older backups are deleted.
+    meaning: A delta snapshot decompresses to more than [the limit](../reference/limits.md), so no older backups are deleted.
     next: Raise `spec.etcd.quota`, or delete the snapshot.
   - reasons: [KeysCollapsed]
     with: "False"
-    meaning: The newest full snapshot has less than half of the expected keys, so etcd may have lost keys. The message has the numbers. Backups continue, and both stores keep everything since the previous full snapshot.
+    meaning: The newest full snapshot contains less than half of the expected keys, so etcd may have lost keys. The message gives the numbers. Backups continue, and both stores keep everything since the previous full snapshot.
     next: "[Check whether keys are missing](../usage/repairs.md#keys-are-missing)."
 
 - title: BackupReady of an EtcdMember
@@ -829,23 +829,23 @@ sections:
     meaning: The newest snapshots are stored.
   - reasons: [StoreAhead]
     with: "False"
-    meaning: The newest snapshot has a higher revision than the cluster, so the store has another history.
+    meaning: The newest snapshot has a higher revision than the cluster, so the backups contain writes that this cluster doesn't have.
     next: "[Take those backups out of use](../usage/repairs.md#take-backups-out-of-use), or set another `prefix`. Nothing was overwritten. Once the cluster has passed that revision, a full snapshot begins a new chain (Event `HistoryDiffers`)."
   - reasons: [PrefixInUse]
     with: "False"
-    meaning: Another etcd cluster has stored backups under the same prefix before this one. The message has the cluster, the UID of its Etcd, and its newest snapshot. This cluster stores no backups, deletes none of the other's, and checks again every 2 minutes.
-    next: Set another `prefix` for one of them. If the other cluster is gone, this one waits for at most two delta periods (up to 10 minutes) before its first snapshot. Later, [take the snapshots of the other cluster out of use](../usage/repairs.md#take-backups-out-of-use).
+    meaning: Another etcd cluster has stored backups under the same prefix before this one. The message names that cluster, the UID of its Etcd, and its newest snapshot. This cluster stores no backups, deletes none of the other cluster's backups, and checks again every 2 minutes.
+    next: Set another `prefix` for one of the two Etcds. If the other cluster is gone, this one waits for at most two delta periods (up to 10 minutes) before its first snapshot. Later, [take the snapshots of the other cluster out of use](../usage/repairs.md#take-backups-out-of-use).
   - reasons: [SnapshotMissing]
     with: "False"
-    meaning: "The newest stored snapshot has disappeared: it was deleted, or the credentials or the mount lead to another place."
+    meaning: "The newest stored snapshot has disappeared: it was deleted, or the credentials or the mount now point to a different location."
     next: A full snapshot begins a new chain automatically. Find out who deletes objects in the bucket.
   - reasons: [ClusterIdUnknown]
     with: "False"
-    meaning: The member leads, but its status has no cluster ID yet, so snapshots couldn't name their cluster. Reported only if this persists.
+    meaning: The member is the leader, but its status has no cluster ID yet, so snapshots couldn't name their cluster. Reported only if this persists.
     next: Check the log of the steward, and whether etcd answers.
   - reasons: [LockedOut]
     with: "False"
-    meaning: etcd serves its clients, but accepts no login of Druid with the role `root`. No backups are taken.
+    meaning: etcd serves its clients, but Druid can't log in as a user with the role `root`, so no backups are taken.
     next: "Set `spec.etcd.authentication` to true, which needs `peerUrlTls`, and [ends the lock-out](../usage/applications.md#if-druid-is-locked-out). Or set `spec.etcd.authSecretRef` to the login of a user with the role `root`."
   - reasons: [EtcdUnreachable]
     with: "False"
@@ -877,42 +877,42 @@ sections:
     next: Increase the timeout; check the disk.
   - reasons: [Compacted]
     with: "False"
-    meaning: etcd has compacted revisions that no delta snapshot has.
+    meaning: etcd has compacted revisions that aren't in any delta snapshot yet.
     next: A full snapshot follows automatically. If this happens often, increase `autoCompactionRetention`, or decrease `deltaSnapshotPeriod`.
   - reasons: [DeltaOutOfOrder]
     with: "False"
-    meaning: Events can't be written as a delta snapshot.
-    next: The steward reads them again from the last stored revision. Please report this as a bug.
+    meaning: The changes that etcd's watch has delivered can't be written as a delta snapshot.
+    next: The steward reads the changes again from the last stored revision. Please report this as a bug.
   - reasons: [NotOwner]
     with: "False"
-    meaning: This member doesn't lead any more.
+    meaning: This member is no longer the leader.
     next: The steward of the new leader continues.
   - reasons: [Abandoned]
     with: "False"
     meaning: A snapshot that several callers were waiting for failed.
-    next: See the other error.
+    next: Look for the error with which that snapshot failed.
 
 - title: SecondaryBackupReady of an EtcdMember
   subject: Member
   conditions: [SecondaryBackupReady]
-  about: The backup owner reports this condition if `spec.backup.secondary` is set. The Etcd repeats it. If it is False, it has a [reason of a store](../reference/errors.md#reasons-of-stores), and the message says of which. Delete a damaged copy in the second store to have it copied again. Copies are retried after 10 s, then less often, up to the `syncPeriod`. The first store isn't affected.
+  about: The backup owner reports this condition if `spec.backup.secondary` is set. The condition is copied to the Etcd. If the condition is False, it reports a [reason of a store](../reference/errors.md#reasons-of-stores), and the message says which store has failed. Delete a damaged copy in the second store to have it copied again. Copies are retried after 10 s, then less often, up to the `syncPeriod`. The first store isn't affected.
   entries:
   - reasons: [BackupSucceeded]
     with: "True"
-    meaning: The second store had all backups when it was last compared.
+    meaning: The second store contained all backups when it was last compared.
 
 - title: DataConsistent of an EtcdMember
   subject: Member
   conditions: [DataConsistent]
-  about: The leader reports this condition after it has compared the data of the members. The Etcd repeats it.
+  about: The leader reports this condition after it has compared the data of the members. The condition is copied to the Etcd.
   entries:
   - reasons: [MembersAgree]
     with: "True"
     meaning: All members that answered have the same data.
   - reasons: [MemberDiffers]
     with: "False"
-    meaning: The members in the message have other data than the majority.
-    next: They are replaced automatically; see the alarm [`CORRUPT`](../reference/conditions.md#alarms). Check the disk of their node. The old data is on the volume, in `new.aside-…`.
+    meaning: The data of the members named in the message differs from the data of the majority.
+    next: Druid replaces these members automatically; see the alarm [`CORRUPT`](../reference/conditions.md#alarms). Check the disk of their node. The old data is on the volume, in `new.aside-…`.
 
 - title: MembersResponsive
   subject: Etcd
@@ -922,24 +922,24 @@ sections:
   - reasons: [SlowDisk]
     with: "False"
     meaning: For half a minute, a sync of the member's write-ahead log has taken longer than a heartbeat, on average.
-    next: Find what else uses the disk of the member, whose node `kubectl get pod POD -o wide` shows. Or move to a [faster storage class](../usage/members.md#change-the-storage-class-or-shrink-volumes).
+    next: Find out what else uses the member's disk. `kubectl get pod POD -o wide` shows its node. Or move to a [faster storage class](../usage/members.md#change-the-storage-class-or-shrink-volumes).
   - reasons: [SlowNetwork]
     with: "False"
-    meaning: For a minute, round trips between members have taken longer than one and a half heartbeats. A member is named if it is at one end of each slow link. A light loss of packets stays below that limit.
-    next: Check the network of the node that `kubectl get pod POD -o wide` shows, for lost packets too, and the CPU limit of etcd. For members that are far apart, raise etcd's `heartbeat-interval`.
+    meaning: For a minute, round trips between members have taken longer than one and a half heartbeats. The message names a member if all slow links involve that member. Light packet loss doesn't reach this threshold.
+    next: Check the network of the member's node, including packet loss, and the CPU limit of etcd. `kubectl get pod POD -o wide` shows the node. For members that are far apart, raise etcd's `heartbeat-interval`.
 
 - title: HistoryCompacted
   subject: Etcd
   conditions: [HistoryCompacted]
-  about: Whether a steward [compacts the history](../reference/maintenance.md#history-compaction). Each EtcdMember has this condition, and one that is True suffices for the Etcd. It is absent with a retention of 0.
+  about: Whether a steward [compacts the history](../reference/maintenance.md#history-compaction). Each EtcdMember has this condition, and the Etcd's condition is True if that of any member is. The condition is absent if `autoCompactionRetention` is 0.
   entries:
   - reasons: [CompactedOnSchedule]
     with: "True"
     meaning: The history is compacted when it is due.
   - reasons: [HistoryCompactionFailed]
     with: "False"
-    meaning: The stewards can't compact the history, so the database grows. The message has the cause.
-    next: Remove the cause. `druidctl compact NAME --history` tries a compaction at once.
+    meaning: The stewards can't compact the history, so the database grows. The message gives the cause.
+    next: Fix the cause. `druidctl compact NAME --history` tries a compaction at once.
   - reasons: [NoStewardCompacts]
     with: "False"
     meaning: No member serves with a running steward, so nothing compacts the history.
@@ -953,27 +953,27 @@ sections:
     meaning: The database has reached `spec.etcd.quota`, and etcd refuses writes.
     next: "The steward tries to free space, and then clears the alarm. `druidctl keys top NAME` shows what fills the database. If that is live data, raise `spec.etcd.quota`, or delete keys."
   - reasons: [CORRUPT]
-    meaning: The data of the member differs from that of the others.
-    next: "The member is [replaced automatically](../usage/maintenance.md) if the others have a quorum without it. The alarm is cleared when all have the same data. A single member can't be compared: restore it, or clear the alarm with `druidctl etcdctl NAME alarm disarm`. If the alarm persists, the Event `MemberNotReplaced` shows why, and the condition `DataConsistent` shows which members differ."
+    meaning: The member's data differs from the data of the other members.
+    next: "The member is [replaced automatically](../usage/maintenance.md) if the others have a quorum without it. The alarm is cleared when all members have the same data. In a cluster with only one member, there is nothing to compare with: restore the cluster, or clear the alarm with `druidctl etcdctl NAME alarm disarm`. If the alarm persists, the Event `MemberNotReplaced` shows why, and the condition `DataConsistent` shows which members differ."
 
 - title: Warnings of druidctl
   subject: Etcd
-  about: "`druidctl status` adds these. They don't change its exit code."
+  about: "`druidctl status` adds these warnings. They don't change its exit code."
   entries:
   - reasons: [QuotaNearlyFull]
-    meaning: The database has at least 85% of `spec.etcd.quota`, at which etcd refuses writes.
+    meaning: The database has reached at least 85% of `spec.etcd.quota`. At 100%, etcd refuses writes.
     next: Delete keys that nobody needs, and run `druidctl defrag NAME --compact-history`. Or raise `spec.etcd.quota`.
   - reasons: [Suspended]
-    meaning: Changes of the spec aren't carried out.
+    meaning: Reconciliation is suspended, so changes to the spec aren't applied.
     next: Run `druidctl resume NAME`.
   - reasons: [NoStatus]
     meaning: No controller has reported on the Etcd.
-    next: Check that Druid's controllers run, and watch this namespace and class.
+    next: Check that Druid's controllers are running, and that their scope includes the Etcd's namespace and class.
 
 - title: Ready of an EtcdUser
   subject: User
   conditions: [Ready]
-  about: Whether its Secret gives access to its keys, and to no others. The reason may also be that of an [error](../reference/errors.md).
+  about: Whether the EtcdUser's Secret gives access to the etcd keys in its spec, and to no other keys. The reason can also be the code of an [error](../reference/errors.md).
   entries:
   - reasons: [AccessGranted]
     with: "True"
@@ -988,11 +988,11 @@ sections:
     next: Create the Etcd, or an EtcdUser with the right `spec.etcdName`.
   - reasons: [EtcdNotReady]
     with: "False or Inactive"
-    meaning: The Etcd has no quorum, or its members are changing their certificates. The status is Inactive while it hibernates.
-    next: If it lasts, see `druidctl status NAME`.
+    meaning: The Etcd has no quorum, or its members are changing their certificates. The status is Inactive while the Etcd is hibernated.
+    next: If this persists, see `druidctl status NAME`.
   - reasons: [NoIssuer]
     with: "False"
-    meaning: The EtcdUser asks for a certificate, and the Etcd has no TLS, or certificates of your own.
+    meaning: "The EtcdUser asks for a certificate, but Druid can't issue one: the Etcd has no client TLS, or uses certificates that you provide."
     next: Use a password, or set `managed` or `issuerRef` in `spec.etcd.clientUrlTls`.
 
 - title: Conditions of a task
@@ -1017,7 +1017,7 @@ sections:
     meaning: The task has ended.
   - reasons: [Undecodable]
     with: Progressing is Unknown
-    meaning: This version can't decode the task, and does nothing for it. Delete it, or update Druid.
+    meaning: This version of Druid can't decode the task, and doesn't run it. Delete the task, or update Druid.
   - reasons: [Finished]
     with: Succeeded is True
     meaning: The task succeeded; see `status.result`.
