@@ -36,6 +36,7 @@ use std::{path::PathBuf, time::Duration};
 use futures::future::try_join_all;
 use serde::Serialize;
 use serde_json::{Value, json};
+use terminal::counted;
 use tokio::time::{Instant, sleep};
 use user_input::time_flags;
 
@@ -84,31 +85,33 @@ pub(crate) struct Args {
     /// The StatefulSet that runs etcd, as statefulset/NAME or NAMESPACE/NAME.
     #[arg(value_name = "STATEFULSET")]
     set: String,
-    /// An Etcd with the store, and whatever else you want. Its fields win over the matching ones.
+    /// Etcd manifest with spec.backup.store and any other fields. They override the values derived from the
+    /// StatefulSet.
     #[arg(short, long, value_name = "FILE")]
     filename: Option<PathBuf>,
-    /// Move the cluster to the Etcd, or go on with that. Without it, the Etcd is only tried.
+    /// Start or resume the move to the Etcd. Without this flag, the command only checks whether the move would work.
     #[arg(long = "move")]
     moves: bool,
-    /// Give the cluster back to the old members that are left, and delete the Etcd.
+    /// Return the cluster to the remaining old members, and delete the Etcd.
     #[arg(long, conflicts_with = "moves")]
     abort: bool,
-    /// Lead the names of the old pods to the Etcd, even if their chart has an upgrade hook.
+    /// Point the DNS names of the old pods at the new members, even if the old Helm chart has an upgrade hook.
     #[arg(long)]
     pod_names: bool,
-    /// Go on if NetworkPolicies seem to be in the way.
+    /// Continue even if NetworkPolicies seem to block members or clients.
     #[arg(long)]
     ignore_network_policies: bool,
-    /// Go on although the common names of clients' certificates begin to count as users.
+    /// Accept that the new members treat the common name of a client certificate as an etcd user.
     #[arg(long)]
     accept_common_names: bool,
-    /// Don't try the Etcd's Secrets, certificates, image, class and store first. A look then creates nothing.
+    /// Skip the trial, which tests Secrets, certificates, images, storage class and store with a temporary Etcd and
+    /// pod. Without --move, the command then creates nothing.
     #[arg(long)]
     skip_trial: bool,
-    /// Longest time for the command, like 1h. The move rests after it.
+    /// How long the command may run, like 1h. After that, the move is paused until you run the command again.
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = time_flags::duration)]
     timeout: Duration,
-    /// Print a report as json or yaml, in place of the Etcd.
+    /// Print a report as json or yaml, instead of the Etcd manifest.
     #[arg(
         short,
         long,
@@ -251,12 +254,16 @@ impl Args {
     fn consequence(&self, facts: &Facts) -> String {
         let (set, etcd) = (&facts.source.name, facts.name());
         if self.abort {
-            let left = facts.source.ordinals().len();
-            format!("Etcd {etcd} is deleted. StatefulSet {set} goes on alone, with {left} of its members.")
+            let left = counted(facts.source.ordinals().len(), "remaining member");
+            format!(
+                "Etcd {etcd} will be deleted. StatefulSet {set} will run the cluster alone, with its \
+                 {left}."
+            )
         } else {
             format!(
-                "The members of Etcd {etcd} replace those of StatefulSet {set}. Meanwhile, nothing else may apply that \
-                 StatefulSet or its Services: don't run Helm, and pause GitOps tools."
+                "The members of Etcd {etcd} will replace the members of StatefulSet {set}. During the move, \
+                 nothing else may change the StatefulSet or its Services: don't run Helm, and pause GitOps \
+                 tools."
             )
         }
     }
@@ -310,11 +317,12 @@ impl Args {
         }
         let summary = message.map(|message| match state {
             State::Ready if self.skip_trial => {
-                "The Etcd wasn't tried. To move the cluster anyway, add --move.".to_owned()
+                "The trial was skipped, so the Etcd is untested. To move the cluster anyway, add --move."
+                    .to_owned()
             }
             State::Ready => findings.summary().to_owned(),
             State::UnderWay => {
-                format!("The move rests. Go on with --move, or go back with --abort. Next: {message}")
+                format!("The move is paused. Resume it with --move, or undo it with --abort. Next: {message}")
             }
             _ => qualify(message),
         });
@@ -368,5 +376,5 @@ async fn missing_rights(scope: &Scope, rules: &[RbacRule]) -> Result<Option<Stri
         is_allowed.map(|is_allowed| (!is_allowed).then(|| format!("{verb} {}", rule.resource)))
     });
     let missing: Vec<_> = try_join_all(reviews).await?.into_iter().flatten().collect();
-    Ok((!missing.is_empty()).then(|| format!("you may not {}", missing.join(", "))))
+    Ok((!missing.is_empty()).then(|| format!("you lack the permission to {}", missing.join(", "))))
 }

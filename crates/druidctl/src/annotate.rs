@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::labels::annotation;
 use serde_json::json;
+use terminal::counted;
 use user_input::time_flags;
 
 use crate::{
@@ -29,10 +30,10 @@ pub(crate) struct ReconcileArgs {
     /// Wait until all members serve, and are up to date.
     #[arg(short, long, alias = "wait-till-ready")]
     wait: bool,
-    /// Wait without a timeout.
+    /// Like --wait, but without a timeout.
     #[arg(short = 'W', long)]
     watch: bool,
-    /// Longest wait.
+    /// How long --wait waits at most.
     #[arg(short, long, value_name = "DURATION", default_value = "5m", value_parser = time_flags::duration)]
     timeout: Duration,
 }
@@ -107,7 +108,7 @@ async fn annotate(connection: &Connection, args: &Args, request: Request) -> Res
         output::note("No Etcds found.");
     } else if is_unfiltered || selection.all_namespaces {
         args.consent
-            .confirm(&format!("This changes all selected Etcds: {}.", targets.len()))?;
+            .confirm(&format!("This will change {}.", counted(targets.len(), "Etcd")))?;
     }
     let mut failures = 0;
     for target in &targets {
@@ -125,7 +126,7 @@ async fn annotate(connection: &Connection, args: &Args, request: Request) -> Res
         }
     }
     if failures > 0 {
-        return refuse(format!("{failures} of {} Etcds weren't changed", targets.len()));
+        return refuse(format!("couldn't change {failures} of {} Etcds", targets.len()));
     }
     Ok(targets)
 }

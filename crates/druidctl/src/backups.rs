@@ -30,23 +30,23 @@ pub(crate) enum Command {
     /// List the snapshots in the store.
     #[command(alias = "ls")]
     List(Args),
-    /// Read the newest snapshots to their end, and check them.
+    /// Download the newest snapshots, and check that they are intact.
     Verify {
         #[command(flatten)]
         args: Args,
-        /// Check all snapshots.
+        /// Check all snapshots, not only the newest ones.
         #[arg(long)]
         all: bool,
     },
     /// Show which snapshots the retention policy keeps, why, and until when.
     Explain(Args),
-    /// Restore the backups in a Job, start etcd on them, and compare it with the cluster.
+    /// Test a restore: restore the backups in a Job, start etcd there, and compare its data with the cluster's.
     Prove(TaskArgs),
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The Etcd.
+    /// The Etcd, as NAME or NAMESPACE/NAME.
     name: String,
     /// Output format.
     #[arg(short, long, value_enum, default_value_t)]
@@ -120,7 +120,7 @@ async fn call(target: &Target, verb: &str, flags: Vec<String>, format: Format) -
     match code {
         0 => Ok(Outcome::Success),
         DAMAGED => Ok(Outcome::Failure),
-        _ => refuse(format!("`etcd-steward {verb}` has ended with code {code}")),
+        _ => refuse(format!("`etcd-steward {verb}` exited with code {code}")),
     }
 }
 
@@ -135,7 +135,8 @@ pub(crate) async fn toolbox(target: &Target, pods: &[Pod]) -> Result<Box<Toolbox
     let mut toolbox = Toolbox::of(target).await?;
     if !has_store(&toolbox.container, store) {
         return refuse(format!(
-            "the store of Etcd {0} hasn't reached its pods yet: see `druidctl status {0}`",
+            "the pods of Etcd {0} aren't configured for the store in its spec yet: see \
+             `druidctl status {0}`",
             target.path()
         ));
     }

@@ -35,12 +35,12 @@ const MAX_LOG_LINES: i64 = 10_000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The Etcd.
+    /// The Etcd, as NAME or NAMESPACE/NAME.
     name: String,
     /// The archive to create. Default: druid-report-NAME-TIME.tar.gz.
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// Where the controllers run, for their logs.
+    /// Namespace of Druid's controllers, whose logs are included.
     #[arg(long, value_name = "NAMESPACE", default_value = "druid-system")]
     druid_namespace: String,
 }
@@ -63,7 +63,7 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         .unwrap_or_else(|| format!("{folder}.tar.gz").into());
     if path.exists() {
         return refuse(format!(
-            "{} exists already: choose another --file",
+            "{} already exists: choose another --file",
             path.display()
         ));
     }
@@ -97,7 +97,10 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     let written = File::create_new(&path).and_then(|file| bundle.write(file, &folder, now));
     written.map_err(io_error(format!("write {}", path.display())))?;
     output::print(&format!("{}\n", path.display()))?;
-    output::note("It has no Secrets and no values of keys. It does have names, addresses and annotations.");
+    output::note(
+        "The archive contains no Secrets and no values of etcd keys. It does contain names, addresses and \
+         annotations.",
+    );
     Ok(Outcome::Success)
 }
 

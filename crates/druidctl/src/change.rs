@@ -19,13 +19,13 @@ use crate::{
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct ChangeArgs {
-    /// Print the change, and don't make it.
+    /// Print the change without making it.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Return once the change is requested.
+    /// Return as soon as the change is requested, without waiting for it.
     #[arg(long)]
     no_wait: bool,
-    /// Longest wait, like 90s. The change goes on after it.
+    /// How long to wait, like 90s. The change continues in the cluster after the timeout.
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = time_flags::duration)]
     timeout: Duration,
 }
@@ -55,7 +55,8 @@ pub(crate) async fn within(
     if let Some(first) = targets.first() {
         let names = targets.iter().map(Target::path).collect::<Vec<_>>().join(" ");
         let text = format!(
-            "not done after {limit:?}. Druid goes on: `druidctl status {names}` shows what it waits for"
+            "the change isn't complete after {limit:?}, but Druid continues with it: \
+             `druidctl status {names}` shows what Druid is waiting for"
         );
         Progress::start().record(Outcome::Failure, &first.scope.invocation.qualify(&text));
     }
@@ -135,7 +136,7 @@ pub(crate) async fn wake_up(target: &Target) -> Result<Outcome> {
 fn success(target: &Target, etcd: &Etcd) -> Option<(Outcome, String)> {
     let text = match etcd.spec.replicas {
         0 => format!(
-            "{0} hibernates. To start it, run `druidctl wake {0}`",
+            "{0} is hibernated. To start it, run `druidctl wake {0}`",
             target.path()
         ),
         _ => format!("all members of {} serve, and are up to date", target.path()),

@@ -34,15 +34,19 @@ pub(crate) struct Cli {
     command: Command,
 }
 
-const AFTER_HELP: &str = "Start with `druidctl status -A`, and then `druidctl status NAMESPACE/NAME`.\n\
-    Exit codes: 0 success, 1 an Etcd is unhealthy or a task has failed, 2 the command couldn't run.";
+const FIRST_STEPS: &str =
+    "Start with `druidctl status -A` to list all Etcds, and `druidctl status NAMESPACE/NAME` to inspect one.";
+const AFTER_HELP: &str =
+    "Exit codes: 0 success, 1 an Etcd is unhealthy or a task has failed, 2 the command couldn't run.";
 
-/// The commands as `--help` lists them, with what a newcomer needs first.
+/// The commands as `--help` lists them, with the most used ones first.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Look", &["status", "explain", "logs", "report", "list-resources"]),
-    ("Data", &["keys", "objects", "etcdctl"]),
-    ("Backups", &["backups", "snapshot", "compact", "copy"]),
-    ("Repair", &["rewind", "restore", "recover", "replace", "rescue"]),
+    (
+        "Inspect",
+        &["status", "logs", "explain", "report", "list-resources"],
+    ),
+    ("Work with data", &["etcdctl", "keys", "objects"]),
+    ("Back up", &["snapshot", "backups", "compact", "copy"]),
     (
         "Operate",
         &[
@@ -56,7 +60,11 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "resume",
         ],
     ),
-    ("Move in", &["adopt", "takeover"]),
+    (
+        "Restore and repair",
+        &["rewind", "restore", "recover", "replace", "rescue"],
+    ),
+    ("Migrate to Druid", &["adopt", "takeover"]),
     (
         "Other",
         &["grpcurl", "component-protection", "completion", "version"],
@@ -75,15 +83,16 @@ fn help_template() -> String {
         }
     }
     format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\nCommands:{commands}\nOptions:\n{{options}}{{after-help}}"
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{FIRST_STEPS}\n\n\
+         Commands:{commands}\nOptions:\n{{options}}{{after-help}}"
     )
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show how Etcds are, and the next step for each problem.
+    /// Show the health of Etcds, and what to do about each problem.
     Status(status::Args),
-    /// Say what a reason, a condition or an alert means, and what to do about it.
+    /// Explain a reason, a condition or an alert, and what to do about it.
     Explain(explain::Args),
     /// Print the logs of all members, merged by time.
     Logs(logs::Args),
@@ -91,60 +100,60 @@ enum Command {
     Etcdctl(etcdctl::Args),
     /// Run grpcurl against a steward, with the right address and certificate.
     Grpcurl(grpcurl::Args),
-    /// Write a support bundle, without secrets or values of keys.
+    /// Write a support bundle, without Secrets or the values of etcd keys.
     Report(bundle::Args),
-    /// List, verify, explain or prove the backups.
+    /// List, verify or test-restore the backups, or explain their retention.
     #[command(subcommand, alias = "backup")]
     Backups(backups::Command),
-    /// Show what fills the database and what has changed when, or put keys back.
+    /// Show which keys fill the database and when they changed, or restore keys.
     #[command(subcommand)]
     Keys(keys::Command),
-    /// Show who has changed the objects of a Kubernetes cluster in an Etcd, or undelete them.
+    /// Show who changed the Kubernetes objects stored in an Etcd, or undelete them.
     #[command(subcommand)]
     Objects(objects::Command),
     /// Take a snapshot now.
     Snapshot(snapshot::Args),
-    /// Make one full snapshot of the newest backups, for a faster restore.
+    /// Merge the newest backups into one full snapshot, for a faster restore.
     Compact(maintenance::CompactArgs),
-    /// Copy the backups to another place.
+    /// Copy the backups to another bucket or prefix.
     #[command(override_usage = "druidctl copy [OPTIONS] <NAME>")]
     Copy(copy::Args),
-    /// Take a running cluster back to an earlier state. Shows the loss, and asks.
+    /// Return a running cluster to an earlier state. Shows what is lost, and asks first.
     Rewind(rewind::Args),
     /// Another name for rewind.
     Restore(rewind::Args),
-    /// Recover from the loss of the quorum. Shows the choices, and asks.
+    /// Recover a cluster that has lost its quorum. Shows the options, and asks first.
     Recover(recover::Args),
-    /// Shrink the members' databases, one at a time.
+    /// Defragment the members' databases, one at a time.
     #[command(alias = "defragment")]
     Defrag(maintenance::DefragArgs),
     /// Make a member the leader.
     Promote(members::PromoteArgs),
-    /// Replace the pods, one at a time, and the leader's last.
+    /// Restart the pods one at a time, the leader's last.
     Restart(lifecycle::RestartArgs),
-    /// Delete a member's volume and pod, so that it joins again.
+    /// Delete a member's volume and pod, so that it rejoins with a new volume.
     Replace(members::ReplaceArgs),
-    /// Start a pod on a member's volume.
+    /// Start a pod that mounts a member's volume, to inspect or repair the data.
     Rescue(rescue::Args),
     /// Stop all members, and keep the data.
     Hibernate(lifecycle::EditArgs),
-    /// Start the members of an Etcd that hibernates.
+    /// Start the members of a hibernated Etcd.
     Wake(lifecycle::WakeArgs),
     /// Take a cluster over from etcd-druid, or hand it back.
     Takeover(lifecycle::TakeoverArgs),
-    /// Move the cluster of another StatefulSet to Druid, while it serves.
+    /// Move an etcd cluster from any StatefulSet to Druid while it keeps serving.
     Adopt(adopt::Args),
     #[command(flatten)]
     Spec(Reconciliation),
     /// etcd-druid's spelling of reconcile, suspend and resume.
     #[command(subcommand, hide = true)]
     Reconciliation(Reconciliation),
-    /// Lift or restore the protection of an Etcd's objects against edits.
+    /// Allow or refuse manual edits of the objects that belong to an Etcd.
     #[command(subcommand)]
     ComponentProtection(Protection),
     /// List the objects that belong to Etcds.
     ListResources(resources::Args),
-    /// Print the script that completes commands and names in a shell.
+    /// Print a shell completion script.
     Completion(completion::Args),
     /// Print the version.
     Version(VersionArgs),
@@ -163,9 +172,9 @@ enum Reconciliation {
 
 #[derive(Debug, Subcommand)]
 enum Protection {
-    /// Refuse edits again, if the chart's protection.children is on.
+    /// Refuse manual edits again. This needs the chart value protection.children.
     Add(annotate::Args),
-    /// Allow edits.
+    /// Allow manual edits.
     Remove(annotate::Args),
 }
 
@@ -174,7 +183,7 @@ struct VersionArgs {
     /// Output format.
     #[arg(short, long, value_enum, default_value_t)]
     output: Format,
-    /// Only the number.
+    /// Print only the version number.
     #[arg(long)]
     short: bool,
 }

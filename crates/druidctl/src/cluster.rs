@@ -26,7 +26,7 @@ pub(crate) struct Connection {
     pub(crate) namespace: Option<String>,
     #[command(flatten)]
     pub(crate) overrides: Overrides,
-    /// Longest wait for the API server to begin an answer, like 10s. Default: no limit.
+    /// How long to wait for the API server to start responding, like 10s. Default: no limit.
     #[arg(long, global = true, help_heading = "Cluster", value_name = "DURATION", value_parser = time_flags::duration)]
     request_timeout: Option<Duration>,
 }
@@ -34,13 +34,13 @@ pub(crate) struct Connection {
 /// Selects any number of Etcds.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Selection {
-    /// Etcds, as NAME, etcd/NAME or NAMESPACE/NAME. Default: all of the namespace.
+    /// Etcds, as NAME, etcd/NAME or NAMESPACE/NAME. Default: all Etcds in the namespace.
     #[arg(value_name = "NAME")]
     pub(crate) names: Vec<String>,
-    /// The Etcds of all namespaces.
+    /// Select the Etcds of all namespaces.
     #[arg(short = 'A', long, conflicts_with_all = ["names", "namespace"])]
     pub(crate) all_namespaces: bool,
-    /// Only Etcds with these labels, like tier=gold.
+    /// Select only Etcds with these labels, like tier=gold.
     #[arg(short = 'l', long, conflicts_with = "names")]
     pub(crate) selector: Option<String>,
 }
@@ -131,7 +131,8 @@ impl Connection {
                 Ok(found) => {
                     if read(scope.clone(), name).await.is_ok() {
                         output::note(&format!(
-                            "{text} means the one in namespace {prefix}. For the other one, write {}/{name}.",
+                            "{text} is ambiguous: using {name} in namespace {prefix}. For {name} in your \
+                             current namespace, write {}/{name}.",
                             scope.namespace
                         ));
                     }
@@ -152,9 +153,10 @@ async fn read_member(scope: Scope, name: &str) -> Result<(Target, Member)> {
         .filter_map(|etcd| Some((Member::find(&etcd, name)?, etcd)));
     match (found.next(), found.next()) {
         (Some((member, etcd)), None) => Ok((Target::new(&scope, etcd), member)),
-        (Some((one, _)), Some((other, _))) => {
-            refuse(format!("{name} may mean pod {} or pod {}", one.pod, other.pod))
-        }
+        (Some((one, _)), Some((other, _))) => refuse(format!(
+            "{name} is ambiguous: it may mean pod {} or pod {}",
+            one.pod, other.pod
+        )),
         (None, _) => Err(scope.not_found("member", name)),
     }
 }

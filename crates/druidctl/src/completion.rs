@@ -25,7 +25,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// For bash, add `source <(druidctl completion bash)` to ~/.bashrc.
+    /// The shell. For bash, add `source <(druidctl completion bash)` to ~/.bashrc.
     #[arg(value_parser = ["bash", "zsh", "fish", "powershell"])]
     shell: String,
 }

@@ -101,7 +101,8 @@ fn describe(error: &kube::Error) -> String {
             401 => "the API server doesn't accept your credentials: log in again".to_owned(),
             403 if status.message.contains(" cannot ") => {
                 format!(
-                    "{}\nAsk for this right: docs/usage/druidctl.md#rights names the roles that have it.",
+                    "{}\nAsk for this permission: docs/usage/druidctl.md#rights lists the roles that grant \
+                     it.",
                     status.message
                 )
             }
@@ -117,7 +118,7 @@ fn describe(error: &kube::Error) -> String {
         kube::Error::UpgradeConnection(kube::client::UpgradeConnectionError::ProtocolSwitch(code))
             if *code == 403 =>
         {
-            "forbidden: you need the rights `get` and `create` on `pods/exec`".to_owned()
+            "forbidden: you need the permissions `get` and `create` on `pods/exec`".to_owned()
         }
         kube::Error::Service(_) | kube::Error::HyperError(_) => {
             let mut cause: &dyn Error = error;
@@ -154,7 +155,7 @@ mod tests {
             ))
         };
         let right = r#"pods is forbidden: User "ann" cannot list resource "pods" in API group """#;
-        assert!(forbidden(right).starts_with(&format!("{right}\nAsk for this right")));
+        assert!(forbidden(right).starts_with(&format!("{right}\nAsk for this permission")));
         let quota = r#"pods "a" is forbidden: exceeded quota: small"#;
         assert_eq!(forbidden(quota), quota);
     }

@@ -27,15 +27,16 @@ pub(crate) const SHARED_FLAGS: [&str; 4] = ["user", "cluster", "insecure_skip_tl
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The Etcd.
+    /// The Etcd, as NAME or NAMESPACE/NAME.
     name: String,
-    /// The member to ask. Default: the leader, or else any that runs.
+    /// The member to connect to. Default: the leader, or else any running member.
     #[arg(long)]
     member: Option<String>,
-    /// Pass standard input on, as for `put KEY` and `txn`.
+    /// Pass standard input to etcdctl, for example for `put KEY` and `txn`.
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// Arguments of etcdctl. Files that they name are in the pod. Here, --user and --cluster are etcdctl's.
+    /// Arguments for etcdctl. File paths refer to the pod. Among these arguments, --user and --cluster are etcdctl's
+    /// flags.
     #[arg(required = true, trailing_var_arg = true)]
     pub(crate) arguments: Vec<String>,
 }

@@ -60,7 +60,12 @@ impl Program<'_> {
             forward(process.stderr(), &mut note)
         )?;
         exit_code(&status).map_or_else(
-            || refuse(format!("in pod {pod}: {}", status.message.unwrap_or_default())),
+            || {
+                refuse(format!(
+                    "the program couldn't be started in pod {pod}: {}",
+                    status.message.unwrap_or_default()
+                ))
+            },
             Ok,
         )
     }
@@ -120,7 +125,7 @@ pub(crate) fn running_pod<'a>(
     let Some(pod) = wanted.find(|pod| is_running(pod, container)) else {
         let who = member.map_or(&target.name, |member| &member.name);
         return refuse(format!(
-            "no {container} of {who} runs: see `druidctl status {}`",
+            "no {container} container of {who} is running: see `druidctl status {}`",
             target.path()
         ));
     };

@@ -15,7 +15,7 @@ use crate::{
 pub(crate) struct Args {
     /// A reason like QuorumLost, a condition like BackupReady, or an alert like EtcdBackupStale.
     reason: String,
-    /// The Etcd to name in the suggested commands. Without it, no cluster is needed.
+    /// The Etcd to use in the suggested commands. If you omit it, no access to a cluster is needed.
     name: Option<String>,
 }
 
@@ -96,7 +96,7 @@ fn find_topic(text: &str) -> Result<&'static str> {
         .collect();
     let advice = match similar.iter().find(|name| name.len() == wanted.len()) {
         Some(name) => return Ok(name),
-        None if similar.is_empty() => "a part of its name finds similar ones".to_owned(),
+        None if similar.is_empty() => "enter a part of the name to list similar names".to_owned(),
         None => format!("try {}", similar.join(", ")),
     };
     refuse(format!("there is no reason, condition or alert {text}: {advice}"))

@@ -25,18 +25,18 @@ const CREDENTIALS: [(&str, &str); 3] = [("-cacert", "ca.crt"), ("-cert", "tls.cr
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The Etcd.
+    /// The Etcd, as NAME or NAMESPACE/NAME.
     name: String,
-    /// The member whose steward is called. Default: the leader, or else any that runs.
+    /// The member whose steward is called. Default: the leader, or else any running member.
     #[arg(long)]
     member: Option<String>,
     /// The request as JSON, or @ for standard input.
     #[arg(short, long)]
     data: Option<String>,
-    /// `list` or `describe`, perhaps with a name, or a method such as steward.v1.MembersService/ListMembers.
+    /// `list` or `describe`, optionally with a name, or a method such as steward.v1.MembersService/ListMembers.
     #[arg(required = true, num_args = 1..=2)]
     call: Vec<String>,
-    /// Further flags of grpcurl.
+    /// Additional flags for grpcurl.
     #[arg(last = true)]
     flags: Vec<String>,
 }

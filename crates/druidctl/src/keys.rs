@@ -25,23 +25,23 @@ use crate::{
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Show which prefixes and keys fill the database, and what compaction and defragmentation would win.
+    /// Show which prefixes and keys fill the database, and what compaction and defragmentation would reclaim.
     Top(TopArgs),
     /// List the puts and deletions in the backups, newest first.
     Log(LogArgs),
-    /// Print the value that a key had.
+    /// Print the value of a key from the backups.
     Get(GetArgs),
-    /// List the keys that differ between two points.
+    /// List the keys that differ between two revisions, times or snapshots.
     Diff(DiffArgs),
-    /// Write keys from the backups into the running cluster. Shows which, and asks.
+    /// Restore keys from the backups into the running cluster. Lists them, and asks first.
     Restore(restore_keys::Args),
 }
 
 #[derive(Debug, clap::Args)]
 struct Common {
-    /// The Etcd.
+    /// The Etcd, as NAME or NAMESPACE/NAME.
     name: String,
-    /// Output format. A list in JSON has one object a line.
+    /// Output format. With json, a list is printed as one object per line.
     #[arg(short, long, value_name = "FORMAT", default_value = "table", value_parser = ["table", "json"])]
     output: String,
     #[command(flatten)]
@@ -52,18 +52,18 @@ struct Common {
 pub(crate) struct TopArgs {
     #[command(flatten)]
     common: Common,
-    /// Only the keys that begin with this, by their next folder.
+    /// Show only keys with this prefix, grouped by their next path segment.
     prefix: Option<String>,
-    /// The member to read. Default: that with the largest database, or the backups if none runs.
+    /// The member to read. Default: the member with the largest database, or the backups if no member is running.
     #[arg(long, conflicts_with_all = ["at", "timeline"])]
     member: Option<String>,
-    /// Read the backups, at a revision, a time or a snapshot.
+    /// Read the backups instead of a member, at a revision, a time or a snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     at: Option<Point>,
-    /// Rows of each list. Default: as many as fit 30 lines.
+    /// Number of rows in each list. Default: as many as fit in 30 lines.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     limit: Option<u16>,
-    /// How long the writes are counted. Default: 10s.
+    /// How long to count writes for. Default: 10s.
     #[arg(long, value_name = "DURATION", conflicts_with_all = ["at", "timeline"], value_parser = time_flags::seconds::<u16, 0>)]
     sample: Option<u16>,
 }
@@ -72,9 +72,9 @@ pub(crate) struct TopArgs {
 pub(crate) struct LogArgs {
     #[command(flatten)]
     common: Common,
-    /// What the keys begin with. Default: all keys.
+    /// Key prefix. Default: all keys.
     prefix: Option<String>,
-    /// Only the key of exactly this name, and not all keys that begin with it.
+    /// Treat PREFIX as the name of a single key.
     #[arg(long, requires = "prefix")]
     single: bool,
     #[command(flatten)]
@@ -100,9 +100,9 @@ pub(crate) struct GetArgs {
 pub(crate) struct DiffArgs {
     #[command(flatten)]
     common: Common,
-    /// What the keys begin with. Default: all keys.
+    /// Key prefix. Default: all keys.
     prefix: Option<String>,
-    /// Only the key of exactly this name, and not all keys that begin with it.
+    /// Treat PREFIX as the name of a single key.
     #[arg(long, requires = "prefix")]
     single: bool,
     #[command(flatten)]
@@ -149,7 +149,7 @@ async fn top(target: &Target, args: &TopArgs) -> Result<Outcome> {
     let names_backups = args.at.is_some() || args.common.timeline.timeline.is_some();
     if names_backups || (pods.is_empty() && args.member.is_none() && target.store().is_ok()) {
         if !names_backups {
-            output::note("no member runs, so this is what the backups have");
+            output::note("no member is running, so this report is based on the backups");
         }
         return call.at(args.at.as_ref()).on_backups(target).await;
     }

@@ -22,7 +22,7 @@ const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct EditArgs {
-    /// The Etcd.
+    /// The Etcd, as NAME or NAMESPACE/NAME.
     name: String,
     #[command(flatten)]
     consent: Consent,
@@ -41,7 +41,7 @@ pub(crate) struct RestartArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct WakeArgs {
-    /// Number of members. Default: as many as it had.
+    /// Number of members. Default: as many as before the hibernation.
     #[arg(long, value_name = "N")]
     replicas: Option<std::num::NonZeroUsize>,
     #[command(flatten)]
@@ -53,7 +53,7 @@ pub(crate) struct TakeoverArgs {
     /// Hand the cluster back to etcd-druid.
     #[arg(long)]
     back: bool,
-    /// Allow etcd 3.4 to become 3.5, which closes the way back.
+    /// Allow the upgrade from etcd 3.4 to 3.5. Afterwards, the cluster can't be handed back to etcd-druid.
     #[arg(long, conflicts_with = "back")]
     allow_etcd_upgrade: bool,
     #[command(flatten)]
@@ -91,7 +91,7 @@ impl EditArgs {
     ) -> Result<Outcome> {
         if target.etcd.is_of_etcd_druid() {
             return refuse(format!(
-                "Etcd {0} is etcd-druid's: run `druidctl takeover {0}` first",
+                "Etcd {0} is managed by etcd-druid: run `druidctl takeover {0}` first",
                 target.path()
             ));
         }
@@ -108,7 +108,7 @@ pub(crate) async fn restart(connection: &Connection, args: &RestartArgs) -> Resu
     let consequence = match target.etcd.spec.replicas {
         0 => {
             return refuse(format!(
-                "Etcd {0} hibernates: run `druidctl wake {0}`",
+                "Etcd {0} is hibernated: run `druidctl wake {0}`",
                 target.path()
             ));
         }
@@ -130,7 +130,7 @@ pub(crate) async fn restart(connection: &Connection, args: &RestartArgs) -> Resu
 pub(crate) async fn hibernate(connection: &Connection, args: &EditArgs) -> Result<Outcome> {
     let target = connection.etcd(&args.name).await?;
     let consequence = format!(
-        "Etcd {} stops serving. Its volumes and backups stay.",
+        "Etcd {} will stop serving clients. Its volumes and backups are kept.",
         target.path()
     );
     args.apply_spec(
@@ -152,7 +152,8 @@ pub(crate) async fn wake(connection: &Connection, args: &WakeArgs) -> Result<Out
         (0, None) => awake_replicas(&target).await?,
         (awake, Some(wanted)) if wanted.get() != awake => {
             return refuse(format!(
-                "Etcd {0} doesn't hibernate: run `kubectl -n {1} patch etcd {0} --type merge -p 'spec: {{replicas: {wanted}}}'`",
+                "Etcd {0} isn't hibernated: to scale it, run \
+                 `kubectl -n {1} patch etcd {0} --type merge -p 'spec: {{replicas: {wanted}}}'`",
                 target.name, target.scope.namespace
             ));
         }
@@ -160,7 +161,7 @@ pub(crate) async fn wake(connection: &Connection, args: &WakeArgs) -> Result<Out
     };
     if replicas == 0 {
         return refuse(format!(
-            "Etcd {} has no record of its members: pass --replicas",
+            "Etcd {} has no record of how many members it had: pass --replicas",
             target.name
         ));
     }
@@ -217,7 +218,8 @@ pub(crate) async fn takeover(connection: &Connection, args: &TakeoverArgs) -> Re
         patch["metadata"]["annotations"] = json!({ALLOW_UPGRADE: "true"});
     }
     let consequence = format!(
-        "The pods of Etcd {} are replaced by {operator}'s, one at a time. A single member is down meanwhile.",
+        "The pods of Etcd {} will be replaced with {operator}'s pods, one at a time. A cluster with only \
+         one member is unavailable meanwhile.",
         target.path()
     );
     let end = follow(&target, |etcd| {
@@ -225,7 +227,7 @@ pub(crate) async fn takeover(connection: &Connection, args: &TakeoverArgs) -> Re
         if now.reason == blocked && now.message != before.message {
             return Some((
                 Outcome::Failure,
-                format!("{}. Druid goes on once that is resolved", now.message),
+                format!("{}. Druid continues once that is resolved", now.message),
             ));
         }
         (now.reason == done).then(|| (Outcome::Success, now.message.clone()))

@@ -36,10 +36,10 @@ pub(crate) struct Args {
     /// Only this container: etcd or etcd-steward.
     #[arg(short, long)]
     container: Option<String>,
-    /// Go on with new lines, also after pods are replaced.
+    /// Keep printing new lines, even after pods are replaced.
     #[arg(short, long, conflicts_with = "previous")]
     follow: bool,
-    /// The logs from before the last restart of each container.
+    /// Print the logs from before the last restart of each container.
     #[arg(short, long)]
     previous: bool,
     /// Only lines that are newer than this, like 10m or 1d.
@@ -48,7 +48,7 @@ pub(crate) struct Args {
     /// Only lines from this time on, like 2026-05-01T14:04:00Z.
     #[arg(long, value_name = "TIME", conflicts_with = "since", value_parser = time_flags::time)]
     since_time: Option<Timestamp>,
-    /// Lines of each container, or -1 for all. Default: 50, or all with --since or --since-time.
+    /// Number of lines per container, or -1 for all. Default: 50, or all with --since or --since-time.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     tail: Option<i64>,
     /// Print the lines as they were written, for example for jq.
@@ -194,7 +194,7 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     if sources.is_empty() {
         let state = if args.previous { "restarted" } else { "started" };
         return refuse(format!(
-            "no such container of Etcd {0} has {state}: see `druidctl status {0}`",
+            "no matching container of Etcd {0} has {state}: see `druidctl status {0}`",
             target.path()
         ));
     }

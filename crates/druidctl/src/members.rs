@@ -67,7 +67,8 @@ pub(crate) async fn promote(connection: &Connection, args: &PromoteArgs) -> Resu
         .and_then(|voter| voter.id.clone())
     else {
         return refuse(format!(
-            "{} can't lead, because it doesn't serve or doesn't vote: see `druidctl status {}`",
+            "{} can't become the leader, because it isn't serving or isn't a voter: see \
+             `druidctl status {}`",
             member.name,
             target.path()
         ));
@@ -84,7 +85,7 @@ pub(crate) async fn promote(connection: &Connection, args: &PromoteArgs) -> Resu
     ];
     let code = etcdctl::execute(&target, Some(&member), &args, None, &mut |_| Ok(())).await?;
     if code == 0 {
-        output::print(&format!("{} leads\n", member.name))?;
+        output::print(&format!("{} is now the leader\n", member.name))?;
     }
     Ok(Outcome::success_if(code == 0))
 }
@@ -94,7 +95,7 @@ pub(crate) async fn replace(connection: &Connection, args: &ReplaceArgs) -> Resu
     check_replaceable(&target, &member).await?;
     if target.scope.get::<Pod>(&member.rescue_pod()).await?.is_some() {
         return refuse(format!(
-            "pod {0} holds the volume: run `kubectl -n {1} delete pod {0}` first",
+            "rescue pod {0} is using the volume: run `kubectl -n {1} delete pod {0}` first",
             member.rescue_pod(),
             target.scope.namespace
         ));
@@ -102,7 +103,7 @@ pub(crate) async fn replace(connection: &Connection, args: &ReplaceArgs) -> Resu
     let claim: Option<PersistentVolumeClaim> = target.scope.get(&member.claim).await?;
     if !args.change.dry_run {
         let consequence = format!(
-            "The volume claim {}/{} is deleted. {} then gets the data from the other members.",
+            "The volume claim {}/{} will be deleted. {} then gets the data from the other members.",
             target.scope.namespace, member.claim, member.name
         );
         args.consent.confirm_loss(&consequence, &member.name)?;
@@ -150,7 +151,9 @@ async fn announce_restart(target: &Target, member: &Member) {
         .patch(&member.claim, &PatchParams::default(), &Patch::Merge(&patch))
         .await;
     if let Err(error) = patched.map_err(request_error(format!("annotate claim {}", member.claim))) {
-        output::note(&format!("The restart may cause a Warning: {error}"));
+        output::note(&format!(
+            "The restart couldn't be marked as planned, so it may cause a Warning Event: {error}"
+        ));
     }
 }
 
@@ -175,9 +178,9 @@ async fn renew_pod(target: &Target, member: &Member, old: &Pod, change: ChangeAr
         watch(&target.scope, &member.pod, |pod: Option<Pod>| {
             let new = pod.filter(|pod| pod.uid() != old.uid());
             progress.show(if new.is_some() {
-                "the new pod starts"
+                "the new pod is starting"
             } else {
-                "the old pod stops"
+                "the old pod is stopping"
             });
             Ok(new.filter(is_ready).map(drop))
         })
@@ -221,7 +224,7 @@ async fn check_replaceable(target: &Target, member: &Member) -> Result<()> {
     let record = records.iter().find(|record| record.name_any() == member.name);
     match obstacle(&target.etcd, &target.pods().await?, member, record) {
         Some(obstacle) => refuse(format!(
-            "{} isn't replaced: {obstacle}. See `druidctl status {}`",
+            "{} can't be replaced: {obstacle}. See `druidctl status {}`",
             member.name,
             target.path()
         )),
@@ -242,7 +245,7 @@ fn obstacle(etcd: &Etcd, pods: &[Pod], member: &Member, record: Option<&EtcdMemb
         .is_some_and(Condition::is_false);
     Some(
         match summaries(etcd).find(|summary| summary.name == member.name) {
-            None => "it isn't a member now",
+            None => "it isn't currently a member",
             Some(summary)
                 if has_reported_unique_data || MemberData::by_reason(&summary.reason).may_be_only_copy() =>
             {
@@ -250,7 +253,7 @@ fn obstacle(etcd: &Etcd, pods: &[Pod], member: &Member, record: Option<&EtcdMemb
             }
             _ if members_differ => "the members' data differs, and Druid replaces the damaged ones itself",
             _ if etcd.recovery().is_some() => "a recovery is under way",
-            _ if etcd.spec.replicas == 0 => "the Etcd hibernates",
+            _ if etcd.spec.replicas == 0 => "the Etcd is hibernated",
             _ if etcd
                 .condition(cluster_id_mismatch::TYPE)
                 .is_some_and(Condition::is_true) =>
@@ -258,7 +261,8 @@ fn obstacle(etcd: &Etcd, pods: &[Pod], member: &Member, record: Option<&EtcdMemb
                 "the members belong to different clusters"
             }
             _ if !others_have_quorum(etcd, pods, member) => {
-                "the others have no quorum, so it may have the only copy of some data"
+                "the other members have no quorum without it, so its volume may contain the only copy of \
+                 some data"
             }
             _ => return None,
         },

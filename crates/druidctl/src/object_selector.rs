@@ -7,13 +7,13 @@ pub(crate) struct SelectorArgs {
     /// The objects, as for kubectl: deploy/web, secrets, or secrets db db-admin. Default: all but Events and Leases.
     #[arg(value_name = "TYPE[/NAME]")]
     pub(crate) select: Vec<String>,
-    /// The namespace of the objects, whereas -n is that of the Etcd. The commands that only read default to all namespaces.
+    /// Namespace of the objects (-n is the namespace of the Etcd). Default for log, get and diff: all namespaces.
     #[arg(long = "in", value_name = "NAMESPACE", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) in_namespace: Option<String>,
     /// Select objects from all namespaces.
     #[arg(long, conflicts_with = "in_namespace")]
     in_all: bool,
-    /// kube-apiserver's flag of this name. Default: /registry.
+    /// The value of kube-apiserver's --etcd-prefix. Default: /registry.
     #[arg(long, value_name = "PREFIX")]
     pub(crate) etcd_prefix: Option<String>,
 }

@@ -14,17 +14,17 @@ use crate::{
 pub(crate) enum Command {
     /// List who has created, updated and deleted objects, newest first.
     Log(LogArgs),
-    /// Print objects as they were. Several objects are a List that kubectl can apply to another cluster.
+    /// Print objects from the backups. Several objects are printed as a List that kubectl can apply to another cluster.
     Get(GetArgs),
-    /// Show how objects differ between two points.
+    /// Show how objects differ between two revisions, times or snapshots.
     Diff(DiffArgs),
-    /// Bring deleted or overwritten objects back into the running cluster, with their UIDs. Shows which, and asks.
+    /// Restore deleted or overwritten objects into the running cluster, with their UIDs. Lists them, and asks first.
     Restore(restore_keys::ObjectsArgs),
 }
 
 #[derive(Debug, clap::Args)]
 struct Common {
-    /// The Etcd.
+    /// The Etcd, as NAME or NAMESPACE/NAME.
     name: String,
     #[command(flatten)]
     objects: SelectorArgs,
@@ -48,7 +48,7 @@ pub(crate) struct LogArgs {
     common: Common,
     #[command(flatten)]
     span: SpanArgs,
-    /// Output format. JSON has one change a line.
+    /// Output format. With json, each change is printed on one line.
     #[arg(short, long, value_name = "FORMAT", default_value = "table", value_parser = ["table", "json"])]
     output: String,
 }

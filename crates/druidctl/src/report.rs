@@ -64,7 +64,8 @@ pub(crate) struct Report {
     /// What somebody has asked for, and is under way. It doesn't count for `healthy`.
     pub(crate) planned_change: Option<PlannedChange>,
     pub(crate) problems: Vec<Problem>,
-    /// Errors, members that don't serve, and advice. Only the errors of a hibernation and of an unknown voter count for `healthy`.
+    /// Errors, members that don't serve, and advice. Of these, only a failed hibernation and an unknown voter make
+    /// `healthy` false.
     pub(crate) warnings: Vec<Problem>,
     pub(crate) members: Vec<Member>,
     pub(crate) quota_bytes: Option<u64>,

@@ -27,7 +27,7 @@ pub(crate) struct Args {
     /// Print the manifest of the pod, and create nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Run this, and delete the pod. The volume is at /var/etcd/data.
+    /// Run this command, and then delete the pod. The volume is mounted at /var/etcd/data.
     #[arg(last = true)]
     command: Vec<String>,
 }
@@ -81,8 +81,8 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         "/etcd-steward --help"
     };
     let advice = format!(
-        "It has the volume at {} for {LIFETIME_HOURS} hours. Delete it soon: it can keep a new pod of the member\n\
-         from starting.\n  `kubectl -n {namespace} exec -it {name} -c {CONTAINER} -- {example}`\n  `kubectl -n {namespace} delete pod {name}`",
+        "The pod mounts the volume at {} for {LIFETIME_HOURS} hours. Delete it soon: it can keep the\n\
+         member's next pod from starting.\n  `kubectl -n {namespace} exec -it {name} -c {CONTAINER} -- {example}`\n  `kubectl -n {namespace} delete pod {name}`",
         path::DATA,
         namespace = scope.namespace,
     );

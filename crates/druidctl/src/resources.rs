@@ -92,7 +92,7 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
             let objects = match listed.map_err(request_error(format!("list {}", kind.plural))) {
                 Err(error) if error.is_denial() && args.filter == ["all"] => {
                     output::note(&format!(
-                        "left out: you may not list {} in namespace {namespace}",
+                        "skipped {}: you lack the permission to list them in namespace {namespace}",
                         kind.plural
                     ));
                     continue;

@@ -324,7 +324,7 @@ fn proof(proof: &BackupProof, now: Timestamp) -> Span {
     );
     let takes = proof
         .restore_seconds
-        .map(|seconds| format!(", takes {seconds}s"))
+        .map(|seconds| format!(", a restore takes {seconds}s"))
         .unwrap_or_default();
     let attempt = format!(
         "{} {} ago, {proven}",
@@ -373,7 +373,7 @@ fn add_activity(page: &mut Page, report: &Report) {
     }
 }
 
-/// What a screen contains already, so that it has each cause and each step once.
+/// What the screen already shows, so that each cause and each next step is printed only once.
 #[derive(Default)]
 struct Shown<'a> {
     origins: BTreeSet<&'a Origin>,

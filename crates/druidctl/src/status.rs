@@ -30,10 +30,11 @@ const MIN_REFRESH_PAUSE: Duration = Duration::from_secs(2);
 pub(crate) struct Args {
     #[command(flatten)]
     selection: Selection,
-    /// Keep the screen up to date.
+    /// Keep refreshing the output.
     #[arg(short, long)]
     watch: bool,
-    /// Sort the table by what would be lost, or by the state of the update, and count the Etcds in each state.
+    /// Sort the table by the writes that the backups lack (loss), or by the progress of an update of Druid (update),
+    /// and count the Etcds in each state.
     #[arg(long, value_enum, value_name = "COLUMN")]
     sort_by: Option<SortBy>,
     /// Output format.
@@ -116,7 +117,8 @@ async fn read(connection: &Connection, scope: &Scope, selection: &Selection) -> 
     let targets = targets?;
     if !foreign.is_empty() {
         return refuse(format!(
-            "the CRD of {} lacks Druid's fields, so the status is out of date: apply Druid's CRDs, or set the chart value keepCRDs",
+            "the CRD of {} lacks Druid's fields, so the status is out of date: apply Druid's CRDs, or set \
+             the chart value keepCRDs",
             foreign.join(", ")
         ));
     }

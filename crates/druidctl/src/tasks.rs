@@ -39,7 +39,7 @@ pub(crate) struct Mode {
     /// Print the manifest of the task, and create nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Return once the task is created.
+    /// Return as soon as the task is created, without waiting for it.
     #[arg(long)]
     no_wait: bool,
     /// Print the task as json or yaml.
@@ -69,9 +69,9 @@ impl Mode {
 /// What the commands for tasks have in common.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TaskArgs {
-    /// The Etcd.
+    /// The Etcd, as NAME or NAMESPACE/NAME.
     pub(crate) name: String,
-    /// Time after which the task fails, like 10m. Default: by its type.
+    /// Time after which the task fails, like 10m. The default depends on the type of the task.
     #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<i32, 1>)]
     timeout: Option<i32>,
     #[command(flatten)]
@@ -153,7 +153,7 @@ async fn follow(target: &Target, name: &str) -> Result<(EtcdOpsTask, String)> {
     let (progress, mut shown, mut last_error) = (Progress::start(), BTreeSet::new(), String::new());
     let ended = watch(&target.scope, name, |task: Option<EtcdOpsTask>| {
         let Some(task) = task else {
-            return refuse(format!("EtcdOpsTask {name} was deleted before its end"));
+            return refuse(format!("EtcdOpsTask {name} was deleted before it finished"));
         };
         let steps = task.status.iter().flat_map(|status| &status.steps);
         for step in steps.filter(|step| step.completed_at.is_some() && shown.insert(step.name.clone())) {
@@ -170,7 +170,7 @@ async fn follow(target: &Target, name: &str) -> Result<(EtcdOpsTask, String)> {
             progress.record(
                 Outcome::Failure,
                 &format!(
-                    "an attempt has failed, and the task goes on: {}",
+                    "an attempt has failed, and the task will retry: {}",
                     error.description
                 ),
             );
@@ -258,7 +258,8 @@ pub(crate) fn outcome(task: &EtcdOpsTask) -> Option<Outcome> {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TimelineArgs {
-    /// The timeline of a time or a revision, as `backups list` shows it. Default: the Etcd's last one that had begun by then.
+    /// The timeline in which to look up a time or a revision, as `backups list` shows it. Default: the Etcd's newest
+    /// timeline that had started by that point.
     #[arg(long, value_name = "ID")]
     pub(crate) timeline: Option<String>,
 }

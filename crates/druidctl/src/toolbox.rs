@@ -52,7 +52,7 @@ impl Toolbox {
         match set.and_then(|set| Self::from_template(&target.etcd, set.spec?.template)) {
             Some(toolbox) => Ok(Box::new(toolbox)),
             None => refuse(format!(
-                "Druid hasn't made pods for Etcd {0} yet: see `druidctl status {0}`",
+                "Druid hasn't created the pods of Etcd {0} yet: see `druidctl status {0}`",
                 target.path()
             )),
         }
@@ -251,7 +251,11 @@ pub(crate) async fn wait_until_running(scope: &Scope, name: &str) -> Result<()> 
         Ok(is_running(&pod, CONTAINER).then_some(()))
     });
     let result = tokio::time::timeout(START_TIMEOUT, running).await;
-    result.unwrap_or_else(|_| refuse(format!("pod {name} doesn't run after {START_TIMEOUT:?}: {state}")))
+    result.unwrap_or_else(|_| {
+        refuse(format!(
+            "pod {name} still isn't running after {START_TIMEOUT:?}: {state}"
+        ))
+    })
 }
 
 /// What keeps a pod from running, in the words of Kubernetes.

@@ -18,7 +18,7 @@ pub(crate) async fn forward<T>(
     let forwarder = scope.api::<Pod>().portforward(pod, &[port]).await;
     let mut forwarder = forwarder.map_err(|error| match error {
         kube::Error::UpgradeConnection(ProtocolSwitch(code)) if code == 403 => {
-            "you need the rights `get` and `create` on `pods/portforward`".into()
+            "you need the permissions `get` and `create` on `pods/portforward`".into()
         }
         error => BoxError::from(error),
     })?;

@@ -26,7 +26,7 @@ pub enum Error {
     NoKey,
     #[error("the private key doesn't belong to the certificate")]
     KeyMismatch,
-    #[error("no CA is trusted: install the system's CA certificates, or name a CA")]
+    #[error("no CA is trusted: install the system's CA certificates, or specify a CA certificate")]
     NoRoots,
     #[error(transparent)]
     Rustls(#[from] rustls::Error),

@@ -30,9 +30,9 @@ pub enum ConfigError {
     },
     #[error("the kubeconfig has no {kind} {name:?}")]
     NotFound { kind: &'static str, name: String },
-    #[error("no kubeconfig names a server: set KUBECONFIG, or choose a context")]
+    #[error("no kubeconfig specifies an API server: set KUBECONFIG, or choose a context")]
     NoServer,
-    #[error("no kubeconfig names a server, and the pod's ServiceAccount can't be used: {0}")]
+    #[error("no kubeconfig specifies an API server, and the pod's ServiceAccount can't be used: {0}")]
     InCluster(InClusterError),
     #[error(transparent)]
     Invalid(#[from] KubeconfigError),

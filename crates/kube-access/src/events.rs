@@ -135,7 +135,7 @@ impl Events {
                 key = None;
                 note.insert_str(
                     0,
-                    "further Events with this reason are counted here, of which the first says: ",
+                    "further Events with this reason are combined into this one. The first of them says: ",
                 );
             } else {
                 series.began = Instant::now();

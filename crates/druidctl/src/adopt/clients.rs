@@ -200,9 +200,9 @@ pub(super) fn missing_slice(facts: &Facts) -> Option<(Value, String)> {
         .map(|(pod, _)| pod.as_str())
         .collect();
     let what = if led.is_empty() {
-        "keep the names of the old members at their pods".to_owned()
+        "keep the DNS names of the old members pointing at their own pods".to_owned()
     } else {
-        format!("lead the names of {} to the new members", led.join(", "))
+        format!("point the DNS name of {} at the new members", led.join(", "))
     };
     let endpoints = wanted
         .iter()

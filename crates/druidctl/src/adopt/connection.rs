@@ -131,7 +131,7 @@ fn describe(
         .max_by_key(|(_, answer)| answer.status.raft_applied_index())
         .ok_or_else(|| {
             faults.first_key_value().map_or_else(
-                || "there is no pod".to_owned(),
+                || "no member has a pod".to_owned(),
                 |(pod, cause)| format!("{pod}: {cause}"),
             )
         })?;

@@ -38,7 +38,7 @@ use super::{
 };
 use crate::change::{activity, is_settled, spec_patch};
 
-const WAITING_FOR_DNS: &str = "DNS caches forget the former addresses";
+const WAITING_FOR_DNS: &str = "DNS caches may still contain the old addresses";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Next {
@@ -110,9 +110,10 @@ fn prepare(facts: &Facts) -> Option<Next> {
     let (source, name) = (&facts.source, facts.name());
     if facts.etcd.metadata.deletion_timestamp.is_some() {
         let message = format!("Etcd {name} is being deleted");
-        return Some(Next::Blocked(vec![
-            Reason::TooLate.because(message, "Finish that with --abort, and begin again."),
-        ]));
+        return Some(Next::Blocked(vec![Reason::TooLate.because(
+            message,
+            "Finish the abort with --abort, and then start the move again.",
+        )]));
     }
     if !facts.exists || !facts.has_begun() {
         let found = obstacles::of_start(facts);
@@ -131,12 +132,20 @@ fn prepare(facts: &Facts) -> Option<Next> {
         });
         return Some(Next::Take(
             Step::PatchSet(patch),
-            format!("keep StatefulSet {} and its volumes", source.name),
+            format!(
+                "protect StatefulSet {} and its volumes from deletion",
+                source.name
+            ),
         ));
     }
     if let Some(service) = services(facts).find(|service| !service.annotations().contains_key(HELM_POLICY)) {
         let patch = json!({"metadata": {"annotations": {HELM_POLICY: "keep"}}});
-        return Some(patch_service(service, patch, "keep Service", ""));
+        return Some(patch_service(
+            service,
+            patch,
+            "protect Service",
+            " from deletion by Helm",
+        ));
     }
     let copy = facts.objects.credentials.as_ref();
     let (copied, wanted) = (
@@ -178,7 +187,7 @@ fn finish_stop(facts: &Facts) -> Option<Next> {
         names::ordinal(&source.name, None, &pod.name_any()).is_some_and(|ordinal| !running.contains(&ordinal))
     };
     if let Some(pod) = facts.objects.pods.iter().find(stops) {
-        return Some(Next::Wait(format!("pod {} stops", pod.name_any())));
+        return Some(Next::Wait(format!("pod {} is stopping", pod.name_any())));
     }
     let (_, member) = facts
         .old_members()
@@ -199,7 +208,7 @@ fn await_members(facts: &Facts, cluster: &Cluster) -> Option<Next> {
     let last = facts.source.ordinals().last()?;
     if let Some(hook) = facts.objects.pods.iter().find(|pod| is_upgrade_hook(facts, pod)) {
         return Some(Next::Wait(format!(
-            "pod {} of the chart's upgrade hook removes the new members",
+            "pod {} is running the chart's upgrade hook, which removes the new members",
             hook.name_any()
         )));
     }
@@ -273,8 +282,15 @@ fn await_backup(facts: &Facts, cluster: &Cluster) -> Option<Next> {
     // The store may have backups of an earlier attempt, so the backups must reach the time when this Etcd was created.
     let is_stored =
         ready.is_some_and(Condition::is_true) && covered >= facts.etcd.metadata.creation_timestamp.as_ref();
-    let cause = ready.map_or("it has no condition BackupReady yet", |ready| &ready.message);
-    (!is_stored).then(|| Next::Wait(format!("Etcd {} takes a backup: {cause}", facts.name())))
+    let cause = ready.map_or("the condition BackupReady isn't reported yet", |ready| {
+        &ready.message
+    });
+    (!is_stored).then(|| {
+        Next::Wait(format!(
+            "Etcd {} has to store a backup first: {cause}",
+            facts.name()
+        ))
+    })
 }
 
 /// Redirects clients to the new members: first the ordinary Services, then the names of the pods, and last the headless
@@ -288,7 +304,7 @@ fn redirect_clients(facts: &Facts) -> Option<Next> {
             return Next::Blocked(found);
         }
         let patch = clients::redirect_patch(facts, service);
-        patch_service(service, patch, "lead Service", " to the new members")
+        patch_service(service, patch, "point Service", " at the new members")
     };
     let names =
         || clients::missing_slice(facts).map(|(slice, what)| Next::Take(Step::ApplySlice(slice), what));
@@ -319,7 +335,10 @@ fn stop_next(facts: &Facts, is_dns_settled: bool) -> Option<Next> {
         .filter(|claim| claim.name_any().ends_with(&suffix))
         .flat_map(kube::ResourceExt::owner_references);
     Some(if owners.any(|owner| owner.uid == uid) {
-        Next::Wait("Kubernetes releases the old volumes from their StatefulSet".to_owned())
+        Next::Wait(
+            "the StatefulSet still owns the old volume claims, and Kubernetes has to release them first"
+                .to_owned(),
+        )
     } else if is_dns_settled {
         Next::Take(
             Step::PatchSet(json!({"spec": {"replicas": running.len() - 1}})),
@@ -340,7 +359,7 @@ fn end_join(facts: &Facts) -> Next {
         );
         return Next::Take(
             Step::PatchEtcd(patch),
-            "end the join, which replaces the new pods".to_owned(),
+            "remove spec.etcd.bootstrapWithExistingCluster, which restarts the new members".to_owned(),
         );
     }
     if let Some(rollback) = facts.etcd.rollback() {
@@ -351,7 +370,8 @@ fn end_join(facts: &Facts) -> Next {
         return Next::Wait(activity(&facts.etcd));
     }
     Next::Done(format!(
-        "Etcd {} has the cluster. The old volumes stay. Before you run Helm again, read docs/usage/adoption.md#clean-up.",
+        "Etcd {} now runs the cluster. The old volumes were kept. Before you run Helm again, read \
+         docs/usage/adoption.md#clean-up.",
         facts.name()
     ))
 }
@@ -361,7 +381,8 @@ pub(super) fn backward(facts: &Facts, is_dns_settled: bool) -> Next {
     let (source, name) = (&facts.source, facts.name());
     if !facts.has_begun() {
         return Next::Done(format!(
-            "StatefulSet {} has the cluster, and no move is under way. Volumes and backups of an aborted one stay.",
+            "StatefulSet {} runs the cluster, and no move is in progress. An aborted move leaves its \
+             volumes and backups behind.",
             source.name
         ));
     }
@@ -389,21 +410,26 @@ pub(super) fn backward(facts: &Facts, is_dns_settled: bool) -> Next {
     let redirected_headless = services(facts)
         .find(|service| service.name_any() == source.service && clients::is_redirected(facts, service));
     if redirected_headless.is_none() && serving.count() < majority(voters.len()) {
-        return Next::Wait("too few old members serve for a quorum of their own".to_owned());
+        return Next::Wait(
+            "too few old members are serving to form a quorum without the new members".to_owned(),
+        );
     }
     if facts.objects.slice.is_some() {
-        return Next::Take(Step::DeleteSlice, "end the names of the stopped pods".to_owned());
+        return Next::Take(
+            Step::DeleteSlice,
+            "delete the EndpointSlice that keeps the DNS names of the old pods".to_owned(),
+        );
     }
     if let Some((service, patch)) = redirected_headless
         .into_iter()
         .chain(services(facts))
         .find_map(|service| Some((service, clients::restore_patch(service)?)))
     {
-        return patch_service(service, patch, "give Service", " back to the old members");
+        return patch_service(service, patch, "return Service", " to the old members");
     }
     if facts.exists {
         return match facts.etcd.metadata.deletion_timestamp {
-            Some(_) => Next::Wait(format!("Etcd {name} is deleted: {}", activity(&facts.etcd))),
+            Some(_) => Next::Wait(format!("Etcd {name} is being deleted: {}", activity(&facts.etcd))),
             None if is_dns_settled => Next::Take(Step::DeleteEtcd, format!("delete Etcd {name}")),
             None => Next::Wait(WAITING_FOR_DNS.to_owned()),
         };
@@ -420,6 +446,9 @@ pub(super) fn backward(facts: &Facts, is_dns_settled: bool) -> Next {
     let patch = json!({"metadata": {"annotations": {ADOPTED_BY: null, HELM_POLICY: null}}});
     Next::Take(
         Step::PatchSet(patch),
-        format!("release StatefulSet {}", source.name),
+        format!(
+            "remove the adoption's annotations from StatefulSet {}",
+            source.name
+        ),
     )
 }

@@ -73,12 +73,13 @@ fn has_kind(etcd: &Value) -> bool {
 fn check_type(etcd: &Value) -> Result<(), String> {
     let expected = "expected an Etcd, or at least its spec";
     if !has_kind(etcd) {
-        return Err(format!("{expected}, and kind is {}", etcd["kind"]));
+        return Err(format!("{expected}, but kind is {}", etcd["kind"]));
     }
     let mut keys = etcd.as_object().ok_or(expected)?.keys();
     if let Some(key) = keys.find(|key| !TOP_LEVEL.contains(&key.as_str())) {
         return Err(format!(
-            "{key:?} is at the top level, which has only {}: correct its spelling or its indentation",
+            "{key:?} is at the top level, where only {} are allowed: correct its spelling or its \
+             indentation",
             TOP_LEVEL.join(", ")
         ));
     }
@@ -114,7 +115,7 @@ pub(super) fn overridden(facts: &Facts) -> Vec<String> {
         );
         (written != own).then(|| {
             format!(
-                "Your file has {written} as {}, and the Etcd gets {own}.",
+                "Your manifest sets {written} as {}, but druidctl uses {own} instead.",
                 path.join(".")
             )
         })
@@ -135,12 +136,13 @@ pub(super) fn check_fields(refusal: &str, written: &Value) -> Result<()> {
     let is_in_list = (1..path.len()).any(|length| at(written, &path[..length]).is_array());
     if at(written, &path).is_null() && !is_in_list {
         return refuse(format!(
-            "the installed Druid has no field {field:?}, which takes a setting of the old pods: update Druid, or set \
-             `{outside_lists}: null` in the file of -f"
+            "the installed version of Druid doesn't know the field {field:?}, which is needed for a setting \
+             of the old pods: update Druid, or set `{outside_lists}: null` in your Etcd manifest (-f)"
         ));
     }
     refuse(format!(
-        "an Etcd has no field {field:?}: correct its spelling or its indentation in the file of -f. docs/reference/api.md has the fields"
+        "an Etcd has no field {field:?}: correct its spelling or its indentation in your Etcd manifest \
+         (-f). docs/reference/api.md lists all fields"
     ))
 }
 

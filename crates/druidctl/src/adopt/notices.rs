@@ -37,18 +37,21 @@ fn pod_names(facts: &Facts) -> Option<String> {
     let example = format!("{}.{}", source.pod_name(source.ordinals().start), source.service);
     if !clients::redirects_pod_names(facts) {
         let why = if facts.objects.may_write_slices {
-            "or pass --pod-names. The chart's upgrade hook would then remove the new members at a later `helm upgrade`"
+            "or pass --pod-names. With that flag, a later `helm upgrade` would run the chart's upgrade \
+             hook, which removes the new members"
         } else {
-            "or get the right to write EndpointSlices"
+            "or get the permission to write EndpointSlices"
         };
         return Some(format!(
-            "The names of the pods, like {example}, end with them. Have their clients use a Service first, {why}."
+            "The DNS names of the old pods, like {example}, will stop resolving when those pods stop. \
+             Switch clients that use these names to a Service first, {why}."
         ));
     }
     (!source.ordinals().is_empty()).then(|| {
         format!(
-            "Clients of a pod's name, like {example}, may wait 40 seconds when that pod stops. An EndpointSlice then keeps \
-             the name. If your cluster's DNS reads only Endpoints, as kube-dns may, the name ends instead."
+            "Clients that use the DNS name of a pod, like {example}, may have to wait 40 seconds when that \
+             pod stops. An EndpointSlice then points the name at the new members. If your cluster's DNS \
+             reads only Endpoints, as kube-dns may, the name stops resolving instead."
         )
     })
 }
@@ -70,13 +73,14 @@ fn services(facts: &Facts) -> Vec<String> {
             let ports = clients::unserved_ports(facts, service).join(", ");
             found.extend((!ports.is_empty()).then(|| {
                 format!(
-                    "Port {ports} of Service {name} will lead nowhere: the new members don't listen there."
+                    "Port {ports} of Service {name} will stop working: the new members don't listen there."
                 )
             }));
         } else if old_pods.iter().any(|pod| clients::selects(service, pod.labels())) {
             found.push(format!(
-                "Service {name} isn't moved, and will lose the old pods: it selects only some, or has no port for clients. \
-                 Change its clients first."
+                "Service {name} won't be pointed at the new members, because it selects only some of the \
+                 old pods, or doesn't expose the client port. It will lose the old pods as endpoints, so \
+                 switch its clients to another Service first."
             ));
         }
     }
@@ -106,7 +110,8 @@ fn advertised_urls(facts: &Facts) -> Option<String> {
     let has_own = facts.etcd.spec.etcd.additional_advertised_urls.is_some();
     (!lost.is_empty() && !has_own).then(|| {
         format!(
-            "The new members don't advertise {}. If clients ask etcd for its members, set spec.etcd.additionalAdvertisedURLs.",
+            "The new members don't advertise {}. If clients ask etcd for its members, set \
+             spec.etcd.additionalAdvertisedURLs.",
             Vec::from_iter(lost).join(", ")
         )
     })
@@ -117,7 +122,7 @@ fn tokens(facts: &Facts) -> Option<String> {
         _ if !facts.has_authentication() => return None,
         Token::Simple => "etcd keeps simple tokens only in a member's memory",
         Token::Jwt if facts.etcd.spec.etcd.authentication == Some(true) => {
-            "Druid adds a user of its own, which voids all JWTs"
+            "Druid adds a user of its own, which invalidates all JWTs"
         }
         Token::Jwt => return None,
     };
@@ -142,23 +147,24 @@ fn settings(facts: &Facts) -> Vec<String> {
     }
     let mut found: Vec<_> = dropped
         .iter()
-        .map(|(effect, names)| format!("Dropped: {}. {effect}.", names.join(", ")))
+        .map(|(effect, names)| format!("Not carried over to the Etcd: {}. {effect}.", names.join(", ")))
         .collect();
     if !replaced.is_empty() {
         found.push(format!(
-            "Your file replaces what the old pods have: {}.",
+            "Your manifest overrides these settings of the old pods: {}.",
             replaced.join(", ")
         ));
     }
     let blanks = file::blanks(facts).join(", ");
     if !blanks.is_empty() {
         found.push(format!(
-            "Your file has no value for {blanks}. Check the indentation of the next line."
+            "Your manifest has no value for {blanks}. Check the indentation of the next line."
         ));
     }
     if facts.source.option("advertise-client-urls").is_none() {
         found.push(
-            "The options of the old members weren't found in the StatefulSet. Compare them with the Etcd yourself."
+            "The options of the old members weren't found in the StatefulSet. Compare them with the Etcd \
+             yourself."
                 .to_owned(),
         );
     }
@@ -176,7 +182,8 @@ fn nodes(facts: &Facts) -> Option<String> {
         .first()?;
     (usize::try_from(spec.replicas).ok()? > old).then(|| {
         format!(
-            "The podAntiAffinity needs nodes with {} values of {}, and the old pods needed {old}. With fewer, the move waits.",
+            "The podAntiAffinity requires nodes with {} different values of {}, whereas the old pods \
+             required only {old}. If there are fewer, the move can't finish.",
             spec.replicas, term.topology_key
         )
     })
@@ -186,7 +193,8 @@ fn surplus(facts: &Facts) -> Option<String> {
     let fields = file::surplus(facts).join(", ");
     (!fields.is_empty() && facts.has_begun() && !facts.source.ordinals().is_empty()).then(|| {
         format!(
-            "Etcd {} keeps {fields}, which the file doesn't have. To remove a field, edit the Etcd with kubectl.",
+            "Etcd {} keeps {fields}, which your manifest doesn't set. To remove a field, edit the Etcd with \
+             kubectl.",
             facts.name()
         )
     })

@@ -75,7 +75,8 @@ impl Observer {
             set.ok_or_else(|| self.scope.not_found("StatefulSet", &self.set))?
         )) else {
             return refuse(format!(
-                "no container of StatefulSet {} has etcd as its name, or in its image",
+                "StatefulSet {} doesn't seem to run etcd: no container is named etcd, or has etcd in the \
+                 name of its image",
                 self.set
             ));
         };
@@ -104,7 +105,8 @@ impl Observer {
         let written = self.wishes.etcd["metadata"]["name"].as_str();
         match (source.set.annotations().get(ADOPTED_BY), written) {
             (Some(begun), Some(written)) if begun != written => refuse(format!(
-                "StatefulSet {} moves to Etcd {begun}, and the file names {written}: correct the file, or run --abort without it",
+                "StatefulSet {} is already being moved to Etcd {begun}, but your manifest names {written}: \
+                 correct the manifest, or run --abort without -f",
                 source.name
             )),
             (Some(begun), _) => Ok(begun.clone()),
@@ -220,7 +222,9 @@ pub(super) fn assemble(
         .map_or_else(|| matching.clone(), manifest::of_existing);
     let etcd = match existing {
         Some(etcd) => *etcd,
-        None => serde_path_to_error::deserialize(&matching).map_err(io_error("read the Etcd of -f"))?,
+        None => {
+            serde_path_to_error::deserialize(&matching).map_err(io_error("read your Etcd manifest (-f)"))?
+        }
     };
     Ok(Box::new(Facts {
         wishes,

@@ -27,8 +27,9 @@ use super::{
     file, manifest,
 };
 
-const BY_SNAPSHOT: &str = "move by a snapshot file: see docs/usage/adoption.md#move-by-a-snapshot-file";
-const OTHER_NAME: &str = "Give the Etcd another name in the file of -f.";
+const BY_SNAPSHOT: &str =
+    "move the data with a snapshot file: see docs/usage/adoption.md#move-by-a-snapshot-file";
+const OTHER_NAME: &str = "Set a different metadata.name in your Etcd manifest (-f).";
 /// The earliest release of 3.5 whose `/readyz` Druid is known to work with.
 const MIN_PATCH_OF_3_5: u32 = 16;
 
@@ -91,7 +92,7 @@ pub(super) fn of_start(facts: &Facts) -> Vec<Obstacle> {
         Err(cause) => found.push(Reason::NoQuorum.because(
             format!("no member answers with a quorum: {cause}"),
             "Repair the cluster. If it needs a password or a certificate, set spec.etcd.authSecretRef or \
-             spec.etcd.clientUrlTls.clientTLSSecretRef in the file of -f.",
+             spec.etcd.clientUrlTls.clientTLSSecretRef in your Etcd manifest (-f).",
         )),
     }
     found.extend(of_clients(facts));
@@ -102,12 +103,15 @@ fn of_objects(facts: &Facts) -> Vec<Obstacle> {
     let (source, name, mut found) = (&facts.source, facts.name(), Vec::new());
     if !matches!(facts.etcd.spec.backup_store(), Ok(Some(_))) {
         found.push(Reason::NoStore.because(
-            "the Etcd has no store, and no old member stops before there is a backup",
-            "Write spec.backup.store into a file, and pass that with -f: see docs/usage/backups.md.",
+            "the Etcd has no backup store, but the move needs a backup before it stops an old member",
+            "Write an Etcd manifest with spec.backup.store, and pass it with -f: see docs/usage/backups.md.",
         ));
     }
     if name == source.name || (facts.exists && facts.joined_ordinals().next().is_none()) {
-        found.push(Reason::NameTaken.because(format!("another cluster is called {name}"), OTHER_NAME));
+        found.push(Reason::NameTaken.because(
+            format!("another etcd cluster already uses the name {name}"),
+            OTHER_NAME,
+        ));
     }
     found.extend(leftovers::of_earlier_etcd(facts));
     if let Some(owner) = source
@@ -117,14 +121,18 @@ fn of_objects(facts: &Facts) -> Vec<Obstacle> {
         .find(|owner| owner.controller == Some(true))
     {
         found.push(Reason::Controlled.because(
-            format!("{} {} controls the StatefulSet, and would undo the move", owner.kind, owner.name),
-            "Delete it with --cascade=orphan. For a cluster of etcd-druid, use a takeover instead: see docs/usage/migration.md.",
+            format!(
+                "{} {} controls the StatefulSet, and would undo the move",
+                owner.kind, owner.name
+            ),
+            "Delete that owner with kubectl's --cascade=orphan, which keeps the StatefulSet. For a cluster \
+             of etcd-druid, use a takeover instead: see docs/usage/migration.md.",
         ));
     }
     if facts.wishes.pod_names && !facts.objects.may_write_slices {
         found.push(Reason::NoRight.because(
-            "you may not write EndpointSlices, which --pod-names needs",
-            "Ask for the rights create, patch and delete on endpointslices.",
+            "you lack the permission to write EndpointSlices, which --pod-names needs",
+            "Ask for the permission to create, patch and delete endpointslices.",
         ));
     }
     found
@@ -142,14 +150,14 @@ fn of_settings(facts: &Facts) -> Vec<Obstacle> {
     if usize::try_from(spec.replicas).unwrap_or(0) < MIN_REPLICAS {
         let remedy = format!("Set spec.replicas to {MIN_REPLICAS}, and scale the Etcd in after the move.");
         wrong(
-            "the new members need a quorum while an old one stops".to_owned(),
+            "the Etcd has too few replicas to keep the quorum while an old member stops".to_owned(),
             remedy,
         );
     }
     if spec.etcd.client_port() != i32::from(source.client_port()) {
         let remedy = format!("Set spec.etcd.clientPort to {}.", source.client_port());
         wrong(
-            "the new members have another port than clients use".to_owned(),
+            "the new members would listen on a different port than the one that clients use".to_owned(),
             remedy,
         );
     }
@@ -160,8 +168,8 @@ fn of_settings(facts: &Facts) -> Vec<Obstacle> {
     ];
     for (field, value) in fields.iter().filter(|(_, value)| value.to_string().contains('$')) {
         wrong(
-            format!("a script sets a value in {value}"),
-            format!("Set it in spec.{field} in the file of -f."),
+            format!("a value in {value} is computed by a script, so druidctl can't carry it over"),
+            format!("Set the value in spec.{field} in your Etcd manifest (-f)."),
         );
     }
     found
@@ -196,8 +204,10 @@ fn of_authentication(facts: &Facts) -> Vec<Obstacle> {
             "simple tokens"
         };
         wrong(
-            format!("the new members must give out the same tokens as the old ones: {kind}"),
-            "Set auth-token in spec.etcd.extraOptions, and add its keys with spec.volumes: see docs/usage/pods.md.".to_owned(),
+            format!("the new members must issue the same kind of auth tokens as the old ones: {kind}"),
+            "Set auth-token in spec.etcd.extraOptions, and add its keys with spec.volumes: see \
+             docs/usage/pods.md."
+                .to_owned(),
         );
     }
     found
@@ -209,7 +219,8 @@ pub(super) fn of_cluster(facts: &Facts, cluster: &Cluster, leaving: Option<Side>
     let alarms = cluster.alarms.iter().map(|alarm| {
         Reason::Alarm.because(
             format!("etcd reports {}", alarm.trim()),
-            "Remove the cause, as by `etcdctl compact` and `etcdctl defrag` for NOSPACE, and run `etcdctl alarm disarm`.",
+            "Fix the cause (for NOSPACE, with `etcdctl compact` and `etcdctl defrag`), and then run \
+             `etcdctl alarm disarm`.",
         )
     });
     let members = cluster
@@ -227,25 +238,38 @@ fn of_member(facts: &Facts, cluster: &Cluster, member: &Member) -> Option<Obstac
     match (facts.side(member), &member.serving) {
         (Side::New, _) if facts.exists => None,
         (Side::Old(ordinal), None) => Some(Reason::UnhealthyMember.because(
-            format!("member {label} doesn't serve: {}", cluster.faults.get(&source.pod_name(ordinal)).map_or("it has no pod", String::as_str)),
-            format!("Repair it. If it is gone for good, run `etcdctl member remove {id:x}`."),
+            format!(
+                    "member {label} doesn't serve: {}",
+                    cluster
+                        .faults
+                        .get(&source.pod_name(ordinal))
+                        .map_or("it has no pod", String::as_str)
+                ),
+            format!("Repair the member. If it is permanently lost, run `etcdctl member remove {id:x}`."),
         )),
         (Side::Old(_), Some(serving)) => manifest::own_client_url(source, member).is_none().then(|| {
             Reason::MemberAddress.because(
-                format!("member {label} doesn't advertise the name of its pod to clients"),
-                format!("Add a URL with {} to its advertise-client-urls.", host(&serving.pod)),
+                format!("member {label} doesn't advertise the DNS name of its pod to clients"),
+                format!(
+                    "Add a URL with {} to its advertise-client-urls.",
+                    host(&serving.pod)
+                ),
             )
         }),
         (_, Some(serving)) => Some(Reason::MemberAddress.because(
-            format!("peers know member {label} as {}, not by the name of its pod", member.peer_urls.join(",")),
             format!(
-                "Have it listen for peers on all addresses, and run `etcdctl member update {id:x} --peer-urls URL` with a URL of {}.",
+                "peers know member {label} as {}, not by the DNS name of its pod",
+                member.peer_urls.join(",")
+            ),
+            format!(
+                "Make the member listen for peers on all addresses, and run \
+                 `etcdctl member update {id:x} --peer-urls URL` with a URL whose host is {}.",
                 host(&serving.pod)
             ),
         )),
         (_, None) => Some(Reason::UnknownMember.because(
-            format!("etcd lists member {label}, which has no pod of the StatefulSet"),
-            format!("If nothing needs it, run `etcdctl member remove {id:x}`."),
+            format!("etcd lists member {label}, which doesn't run in any pod of the StatefulSet"),
+            format!("If that member is no longer needed, run `etcdctl member remove {id:x}`."),
         )),
     }
 }
@@ -264,16 +288,18 @@ fn of_version(facts: &Facts, cluster: &Cluster) -> Option<Obstacle> {
     let (minor, image) = (*minors.first()?, facts.etcd.spec.etcd_image().unwrap_or_default());
     let tag = numbers(image.split('@').next()?.rsplit(':').next()?);
     if minors.len() > 1 || minor < 5 {
-        let remedy = format!("Bring all of them to one minor version, from 3.5 on, or {BY_SNAPSHOT}.");
+        let remedy =
+            format!("Upgrade all old members to the same minor version, 3.5 or later, or {BY_SNAPSHOT}.");
         return Some(Reason::Version.because(format!("old members run etcd 3.{minor}"), remedy));
     }
     let least = if minor == 5 { MIN_PATCH_OF_3_5 } else { 0 };
     (!tag.starts_with(&[3, minor]) || tag.get(2).is_some_and(|patch| *patch < least)).then(|| {
         Reason::Version.because(
             format!(
-                "the new members need etcd 3.{minor}, from 3.{minor}.{least} on, and the image is {image:?}"
+                "the new members need etcd 3.{minor} (3.{minor}.{least} or later), but the image is \
+                 {image:?}"
             ),
-            "Set spec.etcd.image in the file of -f to an image with such a version in its tag.",
+            "Set spec.etcd.image in your Etcd manifest (-f) to an image with such a version in its tag.",
         )
     })
 }
@@ -294,9 +320,13 @@ pub(super) fn of_file(facts: &Facts) -> Option<Obstacle> {
     }
     let patch = patch.to_string().replace('\'', "\\u0027");
     Some(Reason::FileDiffers.because(
-        format!("Etcd {name} exists, and has other values than the file in {}", fields.join(", ")),
         format!(
-            "Give it those of the file with `kubectl -n {} patch etcd {name} --type merge -p '{patch}'`, or leave out -f.",
+            "Etcd {name} already exists, and differs from your manifest in {}",
+            fields.join(", ")
+        ),
+        format!(
+            "Apply the values of your manifest with \
+             `kubectl -n {} patch etcd {name} --type merge -p '{patch}'`, or leave out -f.",
             facts.source.namespace
         ),
     ))

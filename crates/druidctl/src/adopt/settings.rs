@@ -20,7 +20,7 @@ use super::{
     source::Source,
 };
 
-const NO_FIELD: &str = "An Etcd has no field for that";
+const NO_FIELD: &str = "An Etcd has no equivalent field";
 
 /// What the settings are read from.
 #[derive(Clone, Copy)]

@@ -72,16 +72,16 @@ pub(super) struct Findings {
 
 impl Findings {
     pub(super) fn not_tried(&mut self, what: &str, cause: &str) {
-        self.warnings.push(format!("{what} wasn't tried: {cause}."));
+        self.warnings.push(format!("{what} wasn't tested: {cause}."));
         self.is_partial = true;
     }
 
     /// The last line of the output if no obstacle was found.
     pub(super) fn summary(&self) -> &'static str {
         if self.is_partial {
-            "Not everything was tried: see the lines with `!`. To move the cluster anyway, add --move."
+            "Some checks were skipped: see the lines marked `!`. To move the cluster anyway, add --move."
         } else {
-            "Nothing is in the way. To move the cluster, add --move."
+            "All checks passed. To move the cluster, add --move."
         }
     }
 }
@@ -146,14 +146,14 @@ async fn pull_secrets(scope: &Scope, facts: &Facts, findings: &mut Findings) -> 
             continue;
         }
         let message = format!(
-            "there is no Secret {}, which spec.imagePullSecrets names",
+            "there is no Secret {}, although spec.imagePullSecrets refers to it",
             secret.name
         );
         if includes(&facts.wishes.etcd["spec"]["imagePullSecrets"], &json!([secret])) {
-            let remedy = "Create the Secret, or correct the file of -f.";
+            let remedy = "Create the Secret, or correct your Etcd manifest (-f).";
             findings.obstacles.push(Reason::Refused.because(message, remedy));
         } else {
-            let warning = format!("The old pods lack a pull secret too: {message}.");
+            let warning = format!("A pull secret of the old pods is missing: {message}.");
             findings.warnings.push(warning);
         }
     }
@@ -199,7 +199,7 @@ async fn create(scope: &Scope, facts: &Facts) -> Result<String> {
 /// Returns the Etcd once the etcd-controller has applied it, or isn't going to.
 async fn await_applied(scope: &Scope, name: &str, uid: &str) -> Result<Box<Etcd>> {
     let progress = Progress::start();
-    progress.show_on_terminal(&format!("trying Etcd {name} without members"));
+    progress.show_on_terminal(&format!("testing Etcd {name} with zero replicas"));
     let has_result = |etcd: &Etcd| is_applied(etcd) || has_failed(etcd);
     let etcd = await_state(scope, name, uid, CONTROLLER_TIMEOUT, has_result).await?;
     if has_failed(&etcd) {
@@ -224,7 +224,7 @@ async fn await_state(
     match scope.get(name).await?.filter(|etcd| is_of_this_run(etcd, uid)) {
         Some(etcd) => Ok(Box::new(etcd)),
         None => refuse(format!(
-            "Etcd {name} was deleted during its trial: does another adoption run?"
+            "Etcd {name} was deleted during its trial: is another adoption of this StatefulSet running?"
         )),
     }
 }
@@ -260,14 +260,15 @@ pub(super) fn refusal(etcd: &Etcd) -> Option<Obstacle> {
         .and_then(|status| status.last_operation.as_ref());
     if last.is_none() {
         return Some(Reason::Refused.because(
-            format!("no etcd-controller has taken up the Etcd within {CONTROLLER_TIMEOUT:?}"),
+            format!("no etcd-controller has reconciled the Etcd within {CONTROLLER_TIMEOUT:?}"),
             "Check that Druid runs, and that this namespace is in its scope: see docs/usage/scope.md.",
         ));
     }
     if !is_applied(etcd) {
         return Some(Reason::Refused.because(
             format!("Druid can't apply the Etcd: {}", activity(etcd)),
-            "Create what is missing, or correct the file of -f. A field that is null there takes back a setting of the old pods.",
+            "Create what is missing, or correct your Etcd manifest (-f). To drop a setting that was taken \
+             from the old pods, set its field to null there.",
         ));
     }
     let tls = etcd.condition(tls_ready::TYPE)?;

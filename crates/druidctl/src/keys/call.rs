@@ -31,10 +31,10 @@ pub(crate) struct SpanArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct PointsArgs {
-    /// A revision, a snapshot, or a time like "10m ago".
+    /// The state to compare from: a revision, a snapshot, or a time like "10m ago".
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     from: Point,
-    /// The other point. Default: the newest state.
+    /// The state to compare with. Default: the newest state.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     to: Option<Point>,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Call<'a> {
     /// The arguments that aren't flags.
     subjects: &'a [String],
     flags: Vec<String>,
-    /// The points that the backups have to reach. `None` is the present.
+    /// The points that the backups must cover. `None` stands for the newest state.
     points: Vec<Option<&'a Point>>,
 }
 
@@ -100,7 +100,8 @@ impl<'a> Call<'a> {
             && let Err(error) = snapshot::store_last_writes(target).await
         {
             output::note(&format!(
-                "the newest writes may be missing, because they weren't stored first: {error}"
+                "the newest writes may be missing, because a delta snapshot couldn't be taken first: \
+                 {error}"
             ));
         }
         let mut flags = store_flags(store);
@@ -140,7 +141,8 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Whether the backups are known to reach a point. The status has no revision to compare with.
+/// Whether the backups are known to cover a point. That is never known for a revision, because the Etcd's status
+/// records only the time of the last backup.
 fn is_stored(etcd: &Etcd, point: Option<&Point>) -> bool {
     let last_backup = etcd
         .status

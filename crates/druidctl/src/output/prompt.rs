@@ -11,7 +11,7 @@ use crate::error::{Result, io_error, refuse};
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct Consent {
-    /// Don't ask.
+    /// Don't ask for confirmation.
     #[arg(short, long)]
     pub(crate) yes: bool,
 }
@@ -19,12 +19,12 @@ pub(crate) struct Consent {
 impl Consent {
     /// Fails unless the user agrees to the consequence.
     pub(crate) fn confirm(self, consequence: &str) -> Result<()> {
-        self.require(consequence, "Go on? [y/N]", &["y", "yes"])
+        self.require(consequence, "Continue? [y/N]", &["y", "yes"])
     }
 
     /// Fails unless the user agrees to a loss of data. Typing the name takes more thought than `y`.
     pub(crate) fn confirm_loss(self, consequence: &str, name: &str) -> Result<()> {
-        self.require(consequence, &format!("Type {name} to go on:"), &[name])
+        self.require(consequence, &format!("Type {name} to continue:"), &[name])
     }
 
     fn require(self, consequence: &str, question: &str, answers: &[&str]) -> Result<()> {

@@ -1,5 +1,5 @@
-//! What etcd does with the requests of clients, for the headline of `status`. Nobody tries the way from a client to the members,
-//! so the words speak of etcd alone. Pure.
+//! Which client requests etcd accepts, for the headline of `status`. Nothing tests the network path from a client to
+//! the members, so the descriptions only make claims about etcd itself. Pure.
 
 use api::{
     conditions::{ready, tls_ready},

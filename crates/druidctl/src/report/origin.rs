@@ -5,9 +5,9 @@ use api::{conditions::member_fault, v1alpha1::Cause};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Origin {
-    /// A store has failed for this reason, whichever member has asked it.
+    /// A store has failed for this reason. It doesn't matter which member made the request.
     Store(String),
-    /// The own report of this member.
+    /// The status that this member has reported itself.
     Member(String),
     /// An error of the etcd-controller, by its code and the members that it is about.
     Error(String, Vec<String>),

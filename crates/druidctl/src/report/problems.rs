@@ -228,7 +228,7 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
             all_members_updated::TYPE,
             ConditionStatus::False,
             all_members_updated::NOT_ALL_UPDATED,
-            "the status is older than the newest edit",
+            "the status doesn't reflect the latest change of the spec yet",
         )));
     }
     let statuses = || {
@@ -346,7 +346,7 @@ pub(super) fn warnings(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         warnings.push(Problem::of_spec(
             etcd,
             "Suspended",
-            "changes of the spec aren't carried out",
+            "reconciliation is suspended, so changes to the spec aren't applied",
         ));
     } else if etcd.status.iter().all(is_unreported) {
         warnings.push(Problem::of_spec(

@@ -51,7 +51,7 @@ pub(super) fn sharpen(report: &mut Report, etcd: &Etcd, members: &[&EtcdMember])
         {
             problem.next_step = Some(step);
         } else if problem.reason == ready::QUORUM_LOST && !is_any_member_gone(etcd) {
-            problem.next_step = Some("Keep all volumes, and remove the cause below.".to_owned());
+            problem.next_step = Some("Keep all volumes, and fix the cause that is shown below.".to_owned());
         }
     }
 }
@@ -71,10 +71,11 @@ fn of_cause(problem: &Problem, etcd: &Etcd, database: u64) -> Option<String> {
 
 pub(super) fn close_ports(etcd: &Etcd) -> String {
     if etcd.spec.network_policy.is_some() {
-        return "Ports close when the spec is applied, and the one for peers when the cluster has no members elsewhere".to_owned();
+        return "The ports will be closed once the spec is applied, and the peer port once all members of the \
+             cluster belong to this Etcd".to_owned();
     }
     let command = patch(etcd, &json!({"networkPolicy": {"enabled": true}}));
-    format!("If its clients are all in its own namespace, close it with {command}")
+    format!("If all clients are in the Etcd's namespace, restrict access with {command}")
 }
 
 fn patch(etcd: &Etcd, spec: &Value) -> String {
@@ -97,7 +98,8 @@ fn more_quota(etcd: &Etcd, database: u64) -> Option<String> {
         spec["storageCapacity"] = json!(quantity::from_bytes(EtcdSpec::advised_storage_capacity(quota)));
     }
     Some(format!(
-        "Raise the quota with {}. Or delete keys: `druidctl keys top {}` shows which fill the database.",
+        "Raise the quota with {}. Or delete keys: `druidctl keys top {}` shows which keys fill the \
+         database.",
         patch(etcd, &spec),
         path_of(etcd)
     ))
@@ -125,7 +127,7 @@ fn more_memory(etcd: &Etcd, container: Option<&str>, database: u64) -> String {
     } else {
         (
             &mut resources.requests,
-            " If a LimitRange gives it a limit, raise that first.",
+            " If a LimitRange sets a memory limit for the container, raise that limit first.",
         )
     };
     let memory = amounts
@@ -135,7 +137,7 @@ fn more_memory(etcd: &Etcd, container: Option<&str>, database: u64) -> String {
     let raised = quantity::bytes(memory).unwrap_or(0).saturating_mul(2).max(least);
     *memory = quantity::from_bytes(raised.next_multiple_of(128 * MIB));
     let command = patch(etcd, &json!({field: {"resources": resources}}));
-    format!("Give it more memory with {command}.{doubt}")
+    format!("Give the container more memory with {command}.{doubt}")
 }
 
 fn open_port(etcd: &Etcd) -> String {
@@ -189,7 +191,7 @@ fn is_any_member_gone(etcd: &Etcd) -> bool {
             .is_some_and(Condition::is_false)
 }
 
-/// The step for what the store has answered.
+/// The next step for an error that the store has returned.
 fn of_store(problem: &Problem, etcd: &Etcd) -> Option<String> {
     let passed_on = problem.cause.store_reason.as_deref();
     let own = OF_SECRET.into_iter().find(|reason| *reason == problem.reason);

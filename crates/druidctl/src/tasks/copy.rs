@@ -13,10 +13,10 @@ use crate::{
 pub(crate) struct Args {
     #[command(flatten)]
     to: Destination,
-    /// Copy only the newest full snapshots, with their deltas.
+    /// Copy only the newest N full snapshots, with their delta snapshots.
     #[arg(long, value_name = "N")]
     max_backups: Option<u32>,
-    /// Wait for a final snapshot first, as hibernation stores one.
+    /// Before copying, wait for a final snapshot, such as the one that a hibernation stores.
     #[arg(long)]
     wait_for_final: bool,
     /// ServiceAccount of the Job, for workload identity.
@@ -29,18 +29,21 @@ pub(crate) struct Args {
 #[derive(Debug, Default, clap::Args)]
 #[group(required = true, multiple = true)]
 struct Destination {
-    #[arg(long = "to-provider", help = format!("{}. Default: the Etcd's", StoreProvider::choices()))]
+    #[arg(
+        long = "to-provider",
+        help = format!("Target provider: {}. Default: the Etcd's", StoreProvider::choices())
+    )]
     provider: Option<StoreProvider>,
-    /// Bucket or container. Default: the Etcd's.
+    /// Target bucket or container. Default: the Etcd's.
     #[arg(long = "to-container")]
     container: Option<String>,
-    /// Path in the container. Default: the Etcd's.
+    /// Target path in the bucket or container. Default: the Etcd's.
     #[arg(long = "to-prefix")]
     prefix: Option<String>,
-    /// URL of the store. Default: the Etcd's, with the same provider.
+    /// URL of the target store. Default: the Etcd's, if the provider is the same.
     #[arg(long = "to-endpoint", value_name = "URL")]
     endpoint: Option<String>,
-    /// Secret with credentials. Default: the Etcd's, for the same server.
+    /// Secret with the credentials for the target store. Default: the Etcd's, if provider and URL are the same.
     #[arg(long = "to-secret")]
     secret: Option<String>,
 }

@@ -12,10 +12,10 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DefragArgs {
-    /// Drop old revisions first. Watches that are behind have to list again.
+    /// Compact etcd's history first. Clients that watch from a compacted revision have to list again.
     #[arg(long)]
     compact_history: bool,
-    /// Skip members that would shrink by less, like 256Mi.
+    /// Skip members whose database would shrink by less than this, like 256Mi.
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| quantity::bytes(&Quantity(text.to_owned())))]
     min_reclaimable: Option<u64>,
     /// Defragment even if clients have to wait, as with a single member.
@@ -27,7 +27,7 @@ pub(crate) struct DefragArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CompactArgs {
-    /// Drop etcd's old revisions instead. Watches that are behind have to list again.
+    /// Compact etcd's history instead of the backups. Clients that watch from a compacted revision have to list again.
     #[arg(long)]
     history: bool,
     #[command(flatten)]

@@ -20,10 +20,12 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// backup, a member, or survivor for the member with the newest data. Default: ask.
+    /// Where the data comes from: "backup", the name of a member, or "survivor" for the member with the newest data.
+    /// Default: ask.
     #[arg(long, value_name = "SOURCE", required_if_eq("yes", "true"))]
     from: Option<String>,
-    /// With --yes: fail if the source ends earlier. Backups with a gap need the last revision before it.
+    /// With --yes: fail if the source ends before this revision. To accept backups with a gap, pass the last revision
+    /// before the gap.
     #[arg(long, value_name = "REVISION", requires = "yes", value_parser = clap::value_parser!(i64).range(1..))]
     min_revision: Option<i64>,
     #[command(flatten)]
@@ -65,13 +67,17 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         .map(name)
         .collect();
     let wanted = match wanted {
-        _ if offered.is_empty() => return refuse("no source is on offer, so nothing was changed"),
+        _ if offered.is_empty() => {
+            return refuse(
+                "neither a member nor the backups can be used for a recovery, so nothing was changed",
+            );
+        }
         Some(wanted) => wanted,
         None => ask_for_source(&target, &offered)?,
     };
     let Some(chosen) = choose(&options, &wanted) else {
         return refuse(format!(
-            "that source isn't on offer: choose {}",
+            "that source isn't available: choose {}",
             offered.join(" or ")
         ));
     };
@@ -80,7 +86,8 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         .filter(|option| option.revision > chosen.revision)
         .max_by_key(|option| option.revision);
     let consequence = format!(
-        "Etcd {} becomes a new cluster with the data of {}. All writes after revision {} are given up{}.",
+        "Etcd {} will become a new cluster with the data from {}. All writes after revision {} will be \
+         lost{}.",
         target.path(),
         name(chosen),
         or_dash(chosen.revision),
@@ -148,7 +155,7 @@ fn show(options: &[RecoveryOption]) {
     page.line(&[]);
     for option in options {
         let reach = option.revision.map_or_else(
-            || Tone::Bad.of("  not on offer"),
+            || Tone::Bad.of("  not available"),
             |revision| Tone::Good.of(format!("  revision {revision}")),
         );
         let time = option

@@ -6,6 +6,7 @@ use api::{
 };
 use kube::ResourceExt as _;
 use serde_json::json;
+use terminal::counted;
 use user_input::time_flags::{self, Point};
 
 use super::{TaskArgs, TimelineArgs, restore_point};
@@ -26,15 +27,15 @@ use crate::{
 pub(crate) struct Args {
     #[command(flatten)]
     task: TaskArgs,
-    /// What the keys begin with. Write any byte as \xNN.
+    /// Key prefix. You can write any byte as \xNN.
     prefix: String,
-    /// Only the key of exactly this name, and not all keys that begin with it.
+    /// Treat PREFIX as the name of a single key.
     #[arg(long)]
     single: bool,
     /// The state to take the keys from: a time like "10m ago", a revision, or the name of a snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     at: Point,
-    /// Make the prefix exactly what it was: overwrite, and also delete the keys that came later.
+    /// Return the prefix to exactly its earlier state: overwrite changed keys, and delete keys that were created later.
     #[arg(long)]
     exact: bool,
     #[command(flatten)]
@@ -47,8 +48,8 @@ pub(crate) struct ObjectsArgs {
     task: TaskArgs,
     #[command(flatten)]
     objects: SelectorArgs,
-    /// The state to take the objects from: a time like "10m ago", a revision, or the name of a snapshot. Default: that of each
-    /// object just before its last deletion began.
+    /// The state to take the objects from: a time like "10m ago", a revision, or the name of a snapshot. Default: the
+    /// state of each object just before its last deletion began.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     at: Option<Point>,
     #[command(flatten)]
@@ -59,7 +60,7 @@ pub(crate) struct ObjectsArgs {
 struct RestoreArgs {
     #[command(flatten)]
     timeline: TimelineArgs,
-    /// Also write what exists with another value.
+    /// Also overwrite keys or objects that exist with a different value.
     #[arg(long)]
     overwrite: bool,
     #[command(flatten)]
@@ -105,7 +106,8 @@ async fn restore(
     let target = connection.etcd(&task.name).await?;
     if task.mode.dry_run {
         output::note(
-            "This task only compares. To write the keys, add its status.result.restoreKeys.preview as `consent`.",
+            "This task only creates a preview. To write the keys, create a second task with this task's \
+             status.result.restoreKeys.preview in its field `consent`.",
         );
         return task.run(&target, "look", &json!({"restoreKeys": config})).await;
     }
@@ -117,7 +119,7 @@ async fn restore(
         .as_ref()
         .and_then(|status| status.result.restore_keys.as_ref());
     let Some((result, preview)) = result.and_then(|result| Some((result, result.preview.as_ref()?))) else {
-        return refuse("the preview doesn't say what would be written, so nothing was changed");
+        return refuse("the task returned no preview of what would be written, so nothing was changed");
     };
     let mut page = Page::for_stderr();
     add_preview(&mut page, result, &key_names(&target, &looked).await);
@@ -127,21 +129,22 @@ async fn restore(
         task.mode.print_for_programs(looked)?;
         return Ok(Outcome::Success);
     }
+    let noun = config.noun().trim_end_matches('s');
     let loss = match result.deleted.count {
         0 => String::new(),
-        count => format!(", and loses {count}"),
+        count => format!(", and {} will be deleted", counted(count, noun)),
     };
     let origin = if config.is_undelete() {
-        "before their deletion".to_owned()
+        "before the deletion".to_owned()
     } else {
-        format!("at revision {}", preview.source_revision)
+        format!("revision {}", preview.source_revision)
     };
     let consequence = format!(
-        "The running Etcd {} gets {} of these {} as they were {origin}{loss}. That isn't atomic: clients see them arrive one \
-         after another. Those that change from now on are left alone. A snapshot is stored first.",
+        "In the running Etcd {}, {} will be restored from {origin}{loss}. This isn't atomic: clients see \
+         the changes one after another. Any {noun} that changes from now on is left alone. A snapshot is \
+         stored first.",
         target.path(),
-        result.written(),
-        config.noun(),
+        counted(result.written(), noun),
     );
     if result.overwritten.count + result.deleted.count > 0 {
         consent.confirm_loss(&consequence, &target.name)?;
@@ -156,7 +159,7 @@ async fn restore(
 /// The names of the task's keys. Its status lacks them, so they are fetched from the pod whose steward has done the work.
 /// Without them, the numbers are still worth showing.
 async fn key_names(target: &Target, task: &EtcdOpsTask) -> KeyNames {
-    let mut cause = "no steward has them: its pod is gone, or hasn't been updated".to_owned();
+    let mut cause = "the pod whose steward ran the task is gone, or hasn't been updated".to_owned();
     let pods = target.pods().await.unwrap_or_else(|error| {
         cause = error.to_string();
         Vec::new()
@@ -193,7 +196,7 @@ fn add_preview(page: &mut Page, result: &RestoreKeysResult, names: &KeyNames) {
             &names.created,
         ),
         (
-            "With another value, to be overwritten",
+            "With a different value, to be overwritten",
             Tone::Warning,
             &result.overwritten,
             &names.overwritten,
@@ -205,7 +208,7 @@ fn add_preview(page: &mut Page, result: &RestoreKeysResult, names: &KeyNames) {
             &names.deleted,
         ),
         (
-            "With another value, left alone without --overwrite",
+            "With a different value, left alone without --overwrite",
             Tone::Faint,
             &result.different,
             &names.different,
@@ -215,7 +218,7 @@ fn add_preview(page: &mut Page, result: &RestoreKeysResult, names: &KeyNames) {
     }
     add_left_alone(page, result, names);
     if result.identical.count > 0 {
-        page.line(&[Tone::Faint.of(format!("With that value already: {}", result.identical.count))]);
+        page.line(&[Tone::Faint.of(format!("Already identical: {}", result.identical.count))]);
     }
     if !result.kinds.is_empty() {
         let counts = result.kinds.iter().map(|(kind, count)| format!("{kind} {count}"));
@@ -247,7 +250,7 @@ pub(super) fn undo(task: &EtcdOpsTask, path: &str) -> Option<String> {
     ))
 }
 
-/// Shows the keys that a task has left alone for good.
+/// Shows the keys that a task has skipped, and that no flag would restore.
 pub(super) async fn show_left_alone(target: &Target, task: &EtcdOpsTask, result: &RestoreKeysResult) {
     if result.leased.count + result.changed.count + result.problems.count > 0 {
         let names = key_names(target, task).await;
@@ -260,7 +263,7 @@ pub(super) async fn show_left_alone(target: &Target, task: &EtcdOpsTask, result:
 /// The keys that no flag brings back.
 fn add_left_alone(page: &mut Page, result: &RestoreKeysResult, names: &KeyNames) {
     for (title, group, names) in [
-        ("With a lease, left alone", &result.leased, &names.leased),
+        ("Attached to a lease, left alone", &result.leased, &names.leased),
         ("Changed meanwhile, left alone", &result.changed, &names.changed),
         ("Can't come back as before", &result.problems, &names.problems),
     ] {
@@ -307,7 +310,7 @@ mod tests {
         add_preview(&mut page, &serde_json::from_value(result).unwrap(), &names);
         assert_eq!(
             page.text().trim(),
-            "Missing, to be created: 3\n  /a\n  /b\\x00\n  and 1 more\nWith a lease, left alone: 1\n  /d\nWith that value already: 1"
+            "Missing, to be created: 3\n  /a\n  /b\\x00\n  and 1 more\nAttached to a lease, left alone: 1\n  /d\nAlready identical: 1"
         );
     }
 }

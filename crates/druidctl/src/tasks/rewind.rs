@@ -4,6 +4,7 @@ use api::v1alpha1::{RestorePlan, RestorePoint, RewindConfig};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
+use terminal::counted;
 use user_input::time_flags::{self, Point};
 
 use super::{TaskArgs, TimelineArgs, restore_point};
@@ -11,7 +12,7 @@ use crate::{
     cluster::Connection,
     error::{Outcome, Result, refuse},
     output::{
-        self, age, or_dash,
+        self, age,
         page::{Page, Tone},
         prompt::Consent,
         size,
@@ -70,7 +71,10 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         ..RewindConfig::default()
     };
     if args.task.mode.dry_run {
-        output::note("This task only rehearses. To go back, add its status.result.rewind.loss as `consent`.");
+        output::note(
+            "This task only rehearses the rewind. To rewind the cluster, create a second task with this \
+             task's status.result.rewind.loss in its field `consent`.",
+        );
         return args.task.run(&target, "look", &json!({"rewind": config})).await;
     }
     let Some(result) = args.task.look(&target, &json!({"rewind": config})).await? else {
@@ -78,7 +82,7 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     };
     let result = result.rewind.unwrap_or_default();
     let Some(loss) = result.loss else {
-        return refuse("the rehearsal doesn't say what would be lost, so nothing was changed");
+        return refuse("the rehearsal didn't report what would be lost, so nothing was changed");
     };
     let mut page = Page::for_stderr();
     page.line(&[]);
@@ -89,20 +93,24 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         page.paragraph(&[Tone::Warning.of("! ")], &Tone::Plain.of(warning));
     }
     page.note();
+    let keys = result
+        .keys
+        .map(|keys| format!(", which contains {}", counted(keys, "key")))
+        .unwrap_or_default();
     let consequence = format!(
-        "Etcd {} goes back from revision {} to {}, which has {} keys. All later writes are given up, also those from now on. \
-         Clients aren't served meanwhile. A snapshot is stored first, with which you can undo this.",
+        "Etcd {} will be rewound from revision {} to revision {}{keys}. All later writes will be discarded, \
+         including any made from now on. Clients aren't served during the rewind. A snapshot is stored \
+         first, so you can undo the rewind.",
         target.path(),
         loss.last_revision,
         loss.after_revision,
-        or_dash(result.keys),
     );
     args.consent.confirm_loss(&consequence, &target.name)?;
     (config.consent, config.discard_later_writes) = (Some(loss), Some(true));
     args.task.run(&target, "rewind", &json!({"rewind": config})).await
 }
 
-/// How the time was understood, and the plan that the consent names.
+/// Lines for the prompt: how the user's time was parsed, and the restore plan that the user is about to confirm.
 fn facts(time: Option<Timestamp>, plan: Option<&RestorePlan>, now: Timestamp) -> Vec<(&'static str, String)> {
     let mut facts = Vec::new();
     facts.extend(time.map(|time| ("Time", format!("{time:.0}, {} ago", age(time, now)))));

@@ -23,7 +23,7 @@ const LAST_WRITES_TIMEOUT: Duration = Duration::from_secs(20);
 /// Flags of `snapshot`.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Args {
-    /// The Etcd.
+    /// The Etcd, as NAME or NAMESPACE/NAME.
     name: String,
     /// Take a full snapshot. This is the default.
     #[arg(long, conflicts_with = "delta")]
@@ -31,16 +31,16 @@ pub(crate) struct Args {
     /// Take a delta snapshot: the changes since the last snapshot.
     #[arg(long)]
     delta: bool,
-    /// Mark it as the last one before the cluster moves or goes away.
+    /// Mark the snapshot as the last one before the cluster is moved or deleted.
     #[arg(long = "final", conflicts_with = "delta")]
     is_final: bool,
-    /// Let it replace the backups before it, however few keys it has.
+    /// Accept the snapshot even if it contains far fewer keys than expected, so that it can replace older backups.
     #[arg(long, conflicts_with = "delta")]
     accept_fewer_keys: bool,
-    /// Longest time for it: at least 10s for a delta snapshot, else 2m.
+    /// Timeout of the snapshot: at least 10s for a delta snapshot, and at least 2m for a full snapshot.
     #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<i32, 10>)]
     timeout: Option<i32>,
-    /// Wait until it is stored or has failed. The default on a terminal.
+    /// Wait until the snapshot is stored or has failed. This is the default on a terminal.
     #[arg(long)]
     wait: bool,
     #[command(flatten)]

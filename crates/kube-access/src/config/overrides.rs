@@ -33,10 +33,10 @@ pub struct Overrides {
     /// Bearer token for the API server.
     #[arg(long, global = true)]
     token: Option<String>,
-    /// Certificate to show to the API server.
+    /// Client certificate for the API server.
     #[arg(long, global = true, value_name = "FILE")]
     client_certificate: Option<String>,
-    /// Private key of that certificate.
+    /// Private key of the client certificate.
     #[arg(long, global = true, value_name = "FILE")]
     client_key: Option<String>,
     /// CA of the API server's certificate.

@@ -28,7 +28,7 @@ pub enum InvalidPoint {
         "expected a revision, the name of a snapshot, or a time like 2026-05-01T08:00:00Z or \"10m ago\""
     )]
     Malformed,
-    #[error("a revision is a number from 1 on")]
+    #[error("a revision must be a number of at least 1")]
     Revision,
     #[error("this may be a revision or Unix seconds: write rev:{0} or @{0}")]
     Ambiguous(i64),
@@ -99,8 +99,8 @@ mod tests {
         let now = Timestamp::now().as_second().to_string();
         for (text, cause) in [
             (now.as_str(), "write rev:"),
-            ("0", "from 1 on"),
-            ("rev:x", "from 1 on"),
+            ("0", "at least 1"),
+            ("rev:x", "at least 1"),
             ("10m", "expected a revision"),
             ("2023-11-14 22:13:20", "has no zone"),
         ] {

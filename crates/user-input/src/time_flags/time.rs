@@ -37,8 +37,8 @@ pub enum InvalidTime {
     #[error("{0} is the name of several time zones: write the offset instead, as `date -Iseconds` does")]
     AmbiguousZone(String),
     #[error(
-        "no time zone that this machine knows is called {0} on that day: write the offset instead, as \
-             `date -Iseconds` does"
+        "this machine knows no time zone that is abbreviated {0} on that date: write the offset instead, as \
+         `date -Iseconds` does"
     )]
     UnknownZone(String),
 }
@@ -215,7 +215,7 @@ mod tests {
         for (text, cause) in [
             ("2023-11-14 22:13:20", "write 2023-11-14T22:13:20Z"),
             ("20231114", "has no zone"),
-            ("Tue, 14 Nov 2023 22:13:20 CEST", "called CEST on that day"),
+            ("Tue, 14 Nov 2023 22:13:20 CEST", "abbreviated CEST on that date"),
             ("2023-11-14T23:13:20+01:00 UTC", "expected a time"),
             ("2026050108", "expected a time"),
             ("1700000000000", "expected a time"),

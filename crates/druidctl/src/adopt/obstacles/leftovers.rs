@@ -24,7 +24,10 @@ pub(super) fn of_earlier_etcd(facts: &Facts) -> Option<Obstacle> {
         return volumes(facts);
     }
     Some(Reason::NameTaken.because(
-        format!("an earlier Etcd {name} has left {}", running.join(", ")),
+        format!(
+            "an earlier Etcd named {name} has left these objects behind: {}",
+            running.join(", ")
+        ),
         format!("{OTHER_NAME} If nothing needs these objects, delete them."),
     ))
 }
@@ -39,9 +42,10 @@ fn volumes(facts: &Facts) -> Option<Obstacle> {
     }
     (!left.is_empty()).then(|| {
         Reason::NameTaken.because(
-            format!("an earlier Etcd {name} has left volumes"),
+            format!("an earlier Etcd named {name} has left volume claims behind"),
             format!(
-                "{OTHER_NAME} If they are of an aborted move, run `kubectl -n {} delete pvc {}`.",
+                "{OTHER_NAME} If the claims are left over from an aborted move, run \
+                 `kubectl -n {} delete pvc {}`.",
                 facts.source.namespace,
                 left.join(" ")
             ),

@@ -42,9 +42,9 @@ impl<'a> Ports<'a> {
 
 fn policy_obstacle(policies: &str, cut: &str) -> Obstacle {
     Reason::NetworkPolicy.because(
-        format!("NetworkPolicy {policies} keeps {cut}"),
-        "Add a policy that allows it, or give the new pods a label in spec.labels that one admits. If the connection isn't \
-         needed, pass --ignore-network-policies.",
+        format!("NetworkPolicy {policies} blocks connections {cut}"),
+        "Add a NetworkPolicy that allows these connections, or give the new pods a label in spec.labels \
+         that an existing policy admits. If the connections aren't needed, pass --ignore-network-policies.",
     )
 }
 
@@ -52,17 +52,17 @@ pub(super) fn between_members(facts: &Facts) -> Vec<Obstacle> {
     let (old, new) = (facts.source.pod_labels(), facts.new_labels());
     let ports = Ports::new(facts, &old, &new);
     let paths = [
-        (&new, ports.old_client, "the new members from the old ones"),
-        (&new, ports.old_peer, "the new members from the old ones"),
-        (&old, ports.new_peer, "the old members from the new ones"),
-        (&new, ports.new_peer, "the new members from each other"),
-        (&new, ports.new_client, "the new members from each other"),
+        (&new, ports.old_client, "from the new members to the old ones"),
+        (&new, ports.old_peer, "from the new members to the old ones"),
+        (&old, ports.new_peer, "from the old members to the new ones"),
+        (&new, ports.new_peer, "between the new members"),
+        (&new, ports.new_client, "between the new members"),
     ];
     let paths = paths.into_iter().filter(|_| !facts.wishes.ignores_policies);
     paths
         .filter_map(|(from, to, cut)| {
             let policies = blocking(&facts.objects.policies, from, to)?;
-            Some(policy_obstacle(&policies, &format!("{cut}, at port {}", to.port)))
+            Some(policy_obstacle(&policies, &format!("{cut} on port {}", to.port)))
         })
         .collect()
 }
@@ -95,7 +95,7 @@ pub(super) fn of_clients(facts: &Facts) -> Vec<Obstacle> {
         policy_obstacle(
             policies,
             &format!(
-                "pods from the new members that reach the old ones: {:.200}",
+                "to the new members from these pods, which can reach the old members: {:.200}",
                 pods.join(", ")
             ),
         )
@@ -110,5 +110,10 @@ pub(super) fn lost_protection(facts: &Facts) -> Option<String> {
     let policies = blocking(&facts.objects.policies, &stranger, ports.old_client)?;
     blocking(&facts.objects.policies, &stranger, ports.new_client)
         .is_none()
-        .then(|| format!("NetworkPolicy {policies} protects the old members, and none the new ones: see docs/usage/network.md."))
+        .then(|| {
+            format!(
+                "NetworkPolicy {policies} protects the old members, but no policy protects the new ones: \
+                 see docs/usage/network.md."
+            )
+        })
 }

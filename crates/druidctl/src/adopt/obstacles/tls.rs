@@ -31,23 +31,23 @@ pub(super) fn of_ports(facts: &Facts) -> Vec<Obstacle> {
                 format!(
                     "with {automatic}, the certificates for {users} have no CA that new members could trust"
                 ),
-                format!("Give the old members certificates of a CA, or {BY_SNAPSHOT}."),
+                format!("Give the old members certificates that a CA has signed, or {BY_SNAPSHOT}."),
             ));
         } else if old_has_tls && !new_has_tls {
             found.push(Reason::Tls.because(
-                format!("the old members serve {users} with TLS"),
+                format!("the old members serve {users} with TLS, but the Etcd doesn't enable it"),
                 format!("Set spec.etcd.{field} to Secrets or an issuer of the same CA: see docs/usage/adoption.md#tls."),
             ));
         } else if new_has_tls && !old_has_tls && facts.cluster.is_ok() {
             found.push(Reason::Tls.because(
-                format!("the old members serve {users} without TLS"),
+                format!("the old members serve {users} without TLS, but the Etcd enables it"),
                 format!("Remove spec.etcd.{field}, and switch TLS on after the move."),
             ));
         }
     }
     if source.has_client_tls() && !source.is_on("auto-tls") && source.option("trusted-ca-file").is_none() {
         found.push(Reason::Tls.because(
-            "the old members ask clients for no certificate, and the new ones would",
+            "the old members don't require client certificates, but the new members would",
             format!(
                 "Give the clients certificates, and the old members a trusted-ca-file, or {BY_SNAPSHOT}."
             ),
@@ -68,7 +68,8 @@ pub(super) fn of_certificate(facts: &Facts) -> Option<Obstacle> {
                 "the new members' certificate lacks names that clients may expect: {}",
                 missing.join(", ")
             ),
-            "Add them to the certificate of serverTLSSecretRef, or with an issuer to additionalNames.",
+            "Add these names to the certificate in serverTLSSecretRef or, if you use an issuer, to \
+             additionalNames.",
         )
     })
 }
@@ -89,11 +90,11 @@ pub(super) fn common_names(facts: &Facts) -> Option<Obstacle> {
     };
     Some(Reason::CommonNames.because(
         format!(
-            "the new members have client-cert-auth, which the old ones lack: a certificate whose common name is a user \
-             ({:.200}) logs in as that user without the password{gateway}",
+            "the new members run with client-cert-auth, unlike the old ones: a certificate whose common \
+             name is an etcd user ({:.200}) logs in as that user without the password{gateway}",
             cluster.users.join(", ")
         ),
-        "Check that the CA has signed no such name for others, and give clients of the gateway certificates without a common \
-         name. Then pass --accept-common-names.",
+        "Check that the CA hasn't issued a certificate with such a name to anybody else, and give clients \
+         of the gateway certificates without a common name. Then pass --accept-common-names.",
     ))
 }

@@ -49,7 +49,7 @@ fn of_container(account: &mut Account, source: &Source, key: &str, value: &Value
         "ports" => ports(account, source),
         "securityContext" => security_context(account, "container's securityContext", value),
         "imagePullPolicy" if value != "IfNotPresent" => {
-            account.dropped(key, "A node pulls etcd's image only if it lacks it");
+            account.dropped(key, "A node pulls etcd's image only if the image isn't present");
         }
         "lifecycle" if !is_bitnamis(value) => account.dropped(key, "The new pods run no hooks"),
         "imagePullPolicy"
@@ -59,7 +59,7 @@ fn of_container(account: &mut Account, source: &Source, key: &str, value: &Value
         | "startupProbe"
         | "terminationMessagePath"
         | "terminationMessagePolicy"
-        | "workingDir" => account.needless(key, "Druid starts, watches and stops etcd in its own way"),
+        | "workingDir" => account.needless(key, "Druid starts, probes and stops etcd itself"),
         _ => account.dropped(key, NO_FIELD),
     }
 }
@@ -76,7 +76,7 @@ fn resources(account: &mut Account, resources: &Value) {
         for (resource, amount) in entries(amounts) {
             let name = format!("resources.{bound}.{resource}");
             if resource == "ephemeral-storage" {
-                account.dropped(&name, "A limit would also hold for the steward's scratch space");
+                account.dropped(&name, "A limit would also apply to the steward's scratch space");
             } else {
                 account.carry(&name, &["etcd", "resources", bound, resource], amount);
             }
@@ -89,7 +89,7 @@ fn ports(account: &mut Account, source: &Source) {
         match port.host_port {
             Some(number) => account.dropped(
                 &format!("hostPort {number}"),
-                "Clients can't reach the new members at their nodes",
+                "Clients can't reach the new members at the addresses of their nodes",
             ),
             None => account.needless(
                 &format!("containerPort {}", port.container_port),
@@ -123,7 +123,7 @@ fn variables(account: &mut Account, source: &Source) {
         } else if OF_BITNAMI.contains(&variable.as_str()) || variable.starts_with("ETCDCTL_") {
             account.needless(&name, "Only scripts and probes read it");
         } else if source.refers_to(variable) {
-            account.needless(&name, "It is part of other settings");
+            account.needless(&name, "Its value is substituted into other settings");
         } else if !variable.starts_with("ETCD_") {
             account.dropped(&name, "If etcd needs a variable, set it in spec.etcd.env");
         }

@@ -24,8 +24,8 @@ pub(super) fn account_for(account: &mut Account, old: Old<'_>) {
     for (key, value) in old.source.pod_labels() {
         let name = format!("label {key}");
         if identifying.contains(&key) || OF_RELEASE.contains(&key.as_str()) {
-            let effect =
-                "The new pods have Druid's labels, so change what selects the old ones, such as a PodMonitor";
+            let effect = "The new pods have Druid's labels, so update any selector that matches the old labels, such \
+                 as a PodMonitor's";
             account.dropped(&name, effect);
         } else {
             account.carry(&name, &["labels", &key], value);
@@ -37,7 +37,7 @@ pub(super) fn account_for(account: &mut Account, old: Old<'_>) {
         if key.starts_with("checksum/") || key.starts_with("kubectl.kubernetes.io/") {
             account.needless(&name, "Druid decides when pods are replaced");
         } else if key.starts_with("container.") {
-            account.dropped(&name, "The new pods have other containers");
+            account.dropped(&name, "The new pods run different containers");
         } else if key == SCRAPE_PORT && value.as_str() != Some(&client_port) {
             account.carry(&name, &["annotations", key], port::ETCD_METRICS.to_string());
         } else {

@@ -74,7 +74,10 @@ pub(super) fn account_for(account: &mut Account, old: Old<'_>, written: &Value) 
         }
     }
     for option in &source.overridden {
-        account.needless(&label(option), "etcd ignores it beside a configuration file");
+        account.needless(
+            &label(option),
+            "etcd ignores this option when it uses a configuration file",
+        );
     }
 }
 
@@ -141,7 +144,7 @@ fn other_option(account: &mut Account, old: Old<'_>, written: &Value, option: &s
         | "quota-backend-bytes"
         | "unsupported-arch" => {}
         _ if OFF.contains(&option) && !is_true(value) && value != "on" && value != "readonly" => {
-            account.needless(name, "The new members have it off too");
+            account.needless(name, "It is off for the new members too");
         }
         "enable-pprof" => carry(account, option, true),
         "snapshot-count" => match value.parse::<i64>() {
@@ -155,9 +158,11 @@ fn other_option(account: &mut Account, old: Old<'_>, written: &Value, option: &s
         "root-password" | "root-password-file" => password(account, old, name),
         "listen-client-urls" => client_urls(account, source, name, value),
         "listen-metrics-urls" if value.split(',').all(is_druids_metrics_url) => {
-            account.needless(name, "The new members have the same");
+            account.needless(name, "The new members serve metrics at the same port");
         }
-        "config-file" if source.file(value).is_some() => account.needless(name, "Its options were read"),
+        "config-file" if source.file(value).is_some() => {
+            account.needless(name, "The options in this file were read")
+        }
         _ if OF_MEMBER.contains(&option) || option.starts_with("discovery") => {
             account.needless(
                 name,
@@ -177,17 +182,21 @@ fn other_option(account: &mut Account, old: Old<'_>, written: &Value, option: &s
 fn effect(option: &str) -> String {
     match option {
         "client-cert-allowed-cn" | "client-cert-allowed-hostname" | "client-crl-file" => {
-            "The new members admit each client with a certificate of the CA, even a revoked one"
+            "The new members accept any client certificate that the CA has signed, even a revoked one"
         }
         "peer-cert-allowed-cn" | "peer-cert-allowed-hostname" | "peer-crl-file" => {
-            "The new members admit each peer with a certificate of the CA, so use a CA that signs no others"
+            "The new members accept any peer certificate that the CA has signed, so use a CA that signs no \
+             other certificates"
         }
         "config-file" => {
-            "The file is in no ConfigMap or Secret, so its options are unknown. Compare them with the Etcd yourself"
+            "The file doesn't come from a ConfigMap or Secret, so its options are unknown. Compare them \
+             with the Etcd yourself"
         }
-        "enable-v2" => "Clients of the v2 API stop working, and its keys are in no backup",
-        "listen-client-http-urls" => "The new members serve HTTP only at the port for clients",
-        "listen-metrics-urls" => return format!("The new members serve metrics and health by HTTP at port {ETCD_METRICS}"),
+        "enable-v2" => "Clients of the v2 API stop working, and v2 keys aren't backed up",
+        "listen-client-http-urls" => "The new members serve HTTP only on the client port",
+        "listen-metrics-urls" => {
+            return format!("The new members serve metrics and health by HTTP at port {ETCD_METRICS}");
+        }
         "wal-dir" => "The new members keep the write-ahead log beside the database",
         _ => "Druid doesn't know the option, or sets it itself",
     }
@@ -202,7 +211,7 @@ fn password(account: &mut Account, old: Old<'_>, name: &str) {
     if old.source.root_password().is_none() {
         account.dropped(
             name,
-            "The password is in no Secret, so set spec.etcd.authSecretRef",
+            "The password doesn't come from a Secret, so set spec.etcd.authSecretRef",
         );
     } else if old.cluster.is_some_and(|cluster| cluster.token.is_none()) {
         account.needless(name, "Authentication is off");

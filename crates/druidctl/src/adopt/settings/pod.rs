@@ -42,26 +42,43 @@ fn of_set(account: &mut Account, key: &str, value: &Value) {
 fn of_pod(account: &mut Account, source: &Source, key: &str, value: &Value) {
     match key {
         // `placement`, `volumes` and `pull_secrets` account for these. `serviceAccount` is a copy of `serviceAccountName`.
-        "affinity" | "imagePullSecrets" | "nodeSelector" | "serviceAccount" | "tolerations" | "topologySpreadConstraints" | "volumes" => {}
+        "affinity"
+        | "imagePullSecrets"
+        | "nodeSelector"
+        | "serviceAccount"
+        | "tolerations"
+        | "topologySpreadConstraints"
+        | "volumes" => {}
         "containers" | "initContainers" => {
             let names = value.as_array().into_iter().flatten();
             let names = names.filter_map(|container| container["name"].as_str());
-            let kind = if key == "containers" { "container" } else { "init container" };
+            let kind = if key == "containers" {
+                "container"
+            } else {
+                "init container"
+            };
             for name in names.filter(|name| *name != source.container.name) {
-                account.dropped(&format!("{kind} {name}"), "The new pods run only etcd and its steward");
+                account.dropped(
+                    &format!("{kind} {name}"),
+                    "The new pods run only etcd and its steward",
+                );
             }
         }
         "priorityClassName" => account.carry(key, &[key], value),
         "securityContext" => security_context(account, key, value),
         "serviceAccountName" if value != "default" => account.dropped(
             &format!("serviceAccountName {}", value.as_str().unwrap_or_default()),
-            "The Etcd has a ServiceAccount of its own. For a cloud identity, set spec.serviceAccount.annotations",
+            "The Etcd has a ServiceAccount of its own. For a cloud identity, set \
+             spec.serviceAccount.annotations",
         ),
         "automountServiceAccountToken" | "enableServiceLinks" | "serviceAccountName" => {
             account.needless(key, "etcd doesn't use Kubernetes' API or its variables");
         }
-        "hostNetwork" if *value == true => account.dropped(key, "Clients can't reach the new members at their nodes"),
-        _ if is_default(key, value) => account.needless(key, "The new pods have the same"),
+        "hostNetwork" if *value == true => account.dropped(
+            key,
+            "Clients can't reach the new members at the addresses of their nodes",
+        ),
+        _ if is_default(key, value) => account.needless(key, "The new pods use the same value"),
         _ => account.dropped(key, NO_FIELD),
     }
 }
@@ -110,14 +127,15 @@ fn pull_secrets(account: &mut Account, source: &Source) {
     if own.is_none() && source.is_account_hidden {
         account.dropped(
             "imagePullSecrets of the ServiceAccount",
-            "You may not read it. If it has any, set spec.imagePullSecrets",
+            "You lack the permission to read the ServiceAccount. If it lists pull secrets, set \
+             spec.imagePullSecrets",
         );
     }
     let inherited = || source.service_account.as_ref()?.image_pull_secrets.clone();
     for secret in own.or_else(inherited).into_iter().flatten() {
         let name = format!("imagePullSecrets {}", secret.name);
         if secret.name.contains("-dockercfg-") {
-            account.needless(&name, "OpenShift makes one for each ServiceAccount");
+            account.needless(&name, "OpenShift creates such a Secret for each ServiceAccount");
         } else {
             account.append(&name, &["imagePullSecrets"], secret);
         }

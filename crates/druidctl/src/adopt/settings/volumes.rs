@@ -43,7 +43,7 @@ pub(super) fn account_for(account: &mut Account, source: &Source) {
         } else if volume.empty_dir.is_some() {
             account.needless(&name, "It is empty whenever a pod starts");
         } else if mounts.any(|mount| source.reads_from(&mount.mount_path)) {
-            account.needless(&name, "Options name its files");
+            account.needless(&name, "It contains files that etcd's options refer to");
         } else {
             account.dropped(
                 &name,
@@ -74,8 +74,8 @@ fn data_claim(account: &mut Account, claim: &Value) -> Option<u64> {
         }
     }
     if claim["spec"]["storageClassName"] == "" {
-        let effect =
-            "The new members use the default class, unless you set spec.storageClass, to \"-\" for none";
+        let effect = "The new members use the default StorageClass unless you set spec.storageClass (\"-\" means no \
+             class)";
         account.dropped(&name("empty storageClassName"), effect);
     }
     for (key, value) in entries(&claim["spec"]) {
@@ -83,7 +83,7 @@ fn data_claim(account: &mut Account, claim: &Value) -> Option<u64> {
             "resources" => {}
             "storageClassName" => account.carry(&name(key), &["storageClass"], value),
             _ if *value == json!(["ReadWriteOnce"]) || value == "Filesystem" => {
-                account.needless(&name(key), "The new claims have the same");
+                account.needless(&name(key), "The new claims use the same value");
             }
             _ => account.dropped(&name(key), NO_FIELD),
         }

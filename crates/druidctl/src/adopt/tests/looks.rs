@@ -182,7 +182,7 @@ fn network_policies_have_to_admit_members_and_clients() {
     let guard = json!({"podSelector": old, "policyTypes": ["Ingress"], "ingress": [{"from": from, "ports": [{"port": "grpc"}, {"port": 2380}]}]});
     let (found, _) = with(&[&guard], &json!({}));
     assert!(
-        found.contains("guard keeps the new members from the old ones, at port 2380"),
+        found.contains("guard blocks connections from the new members to the old ones on port 2380"),
         "{found}"
     );
     assert_eq!(with(&[&guard], &client), (String::new(), 1));
@@ -191,14 +191,14 @@ fn network_policies_have_to_admit_members_and_clients() {
         json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{"ports": [{"port": 2380}]}]});
     let (found, _) = with(&[&guard, &peers_only], &client);
     assert!(
-        found.ends_with("from the new members that reach the old ones: app"),
+        found.ends_with("to the new members from these pods, which can reach the old members: app"),
         "{found}"
     );
-    assert!(found.contains("from each other, at port 2379"), "{found}");
+    assert!(found.contains("between the new members on port 2379"), "{found}");
     let locked_in =
         json!({"podSelector": old, "policyTypes": ["Egress"], "egress": [{"to": [{"podSelector": old}]}]});
     let (found, _) = with(&[&locked_in], &client);
-    assert!(found.contains("the old members from the new ones"), "{found}");
+    assert!(found.contains("from the old members to the new ones"), "{found}");
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn the_new_certificate_needs_the_names_of_the_old_one() {
     assert!(
         of_start(&world.facts())[0]
             .message
-            .contains("ask clients for no certificate")
+            .contains("don't require client certificates")
     );
     world.set_variable("ETCD_TRUSTED_CA_FILE", "/secrets/ca.crt");
     let names = &world.facts().manifest["spec"]["etcd"]["clientUrlTls"]["additionalNames"];

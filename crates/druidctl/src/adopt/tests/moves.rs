@@ -56,14 +56,15 @@ fn before_first_stop() -> World {
 fn a_move_takes_its_steps_in_order() {
     let (states, steps, end) = run(World::new(3), forward);
     let expected = "\
-        keep StatefulSet old and its volumes; keep Service old; keep Service old-pods; \
+        protect StatefulSet old and its volumes from deletion; \
+        protect Service old from deletion by Helm; protect Service old-pods from deletion by Helm; \
         copy the password and keys to Secret old-adopted; create Etcd old-main; make old-main-0 the leader; \
-        lead Service old to the new members; \
-        stop pod old-2; remove member old-2; lead the names of old-2 to the new members; \
-        stop pod old-1; remove member old-1; lead the names of old-1 to the new members; \
-        lead Service old-pods to the new members; \
-        stop pod old-0; remove member old-0; lead the names of old-0 to the new members; \
-        end the join, which replaces the new pods";
+        point Service old at the new members; \
+        stop pod old-2; remove member old-2; point the DNS name of old-2 at the new members; \
+        stop pod old-1; remove member old-1; point the DNS name of old-1 at the new members; \
+        point Service old-pods at the new members; \
+        stop pod old-0; remove member old-0; point the DNS name of old-0 at the new members; \
+        remove spec.etcd.bootstrapWithExistingCluster, which restarts the new members";
     assert_eq!(steps.join("; "), expected);
     assert!(matches!(end, Next::Done(_)), "{end:?}");
     let last = states.last().unwrap();
@@ -123,7 +124,7 @@ fn an_abort_gives_the_last_old_member_its_name_back_before_it_waits_for_it() {
     );
     assert_eq!(
         backward(&world.facts(), true),
-        Next::Wait("too few old members serve for a quorum of their own".to_owned())
+        Next::Wait("too few old members are serving to form a quorum without the new members".to_owned())
     );
 }
 
@@ -184,7 +185,7 @@ fn a_member_that_its_pre_stop_hook_has_removed_is_not_removed_again() {
     world.take(&Step::PatchSet(json!({"spec": {"replicas": 2}})));
     world.take(&Step::RemoveMember(3));
     let (_, steps, _) = run(world, forward);
-    assert_eq!(steps[0], "lead the names of old-2 to the new members");
+    assert_eq!(steps[0], "point the DNS name of old-2 at the new members");
 }
 
 #[test]
@@ -193,7 +194,7 @@ fn no_pod_stops_while_anything_is_in_doubt() {
     let ready = before_first_stop();
     assert_eq!(
         forward(&ready.facts(), false),
-        Next::Wait("DNS caches forget the former addresses".to_owned())
+        Next::Wait("DNS caches may still contain the old addresses".to_owned())
     );
     let changes: [(Change, &str); 7] = [
         (
@@ -210,13 +211,13 @@ fn no_pod_stops_while_anything_is_in_doubt() {
         ),
         (
             |world| world.etcd.as_mut().unwrap()["status"]["conditions"][2]["status"] = json!("False"),
-            "takes a backup",
+            "has to store a backup",
         ),
         (
             |world| {
                 world.etcd.as_mut().unwrap()["metadata"]["creationTimestamp"] = json!("2026-01-01T00:00:00Z");
             },
-            "takes a backup",
+            "has to store a backup",
         ),
         (
             |world| {
@@ -232,7 +233,7 @@ fn no_pod_stops_while_anything_is_in_doubt() {
                     &json!({"metadata": {"name": "data-old-2", "ownerReferences": [owner]}}),
                 ));
             },
-            "releases the old volumes",
+            "still owns the old volume claims",
         ),
     ];
     for (change, cause) in changes {
@@ -296,7 +297,7 @@ fn the_names_of_pods_stay_away_from_an_upgrade_hook() {
         }
         (world.others.may_write_slices, world.wishes.pod_names) = (may_write, is_asked);
         assert_eq!(
-            world.notices("old-0.old-pods, end with them").is_empty(),
+            world.notices("old-0.old-pods, will stop resolving").is_empty(),
             expected,
             "{chart}"
         );

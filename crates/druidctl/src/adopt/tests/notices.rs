@@ -18,7 +18,7 @@ fn each_change_for_clients_is_said_only_if_it_comes() {
         ),
         (
             |world| world.write(&json!({"etcd": {"authentication": true}})),
-            "voids all JWTs",
+            "invalidates all JWTs",
         ),
         (
             |world| {
@@ -36,7 +36,7 @@ fn each_change_for_clients_is_said_only_if_it_comes() {
                     .services
                     .push(json!({"metadata": {"name": "first"}, "spec": spec}));
             },
-            "isn't moved",
+            "won't be pointed at the new members",
         ),
         (
             |world| {
@@ -56,7 +56,7 @@ fn each_change_for_clients_is_said_only_if_it_comes() {
                     json!({"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]});
                 world.pod()["affinity"] = json!({"podAntiAffinity": apart});
             },
-            "3 values of zone",
+            "3 different values of zone",
         ),
     ];
     for (change, text) in changes {

@@ -150,7 +150,7 @@ fn the_new_pods_are_placed_as_the_old_ones() {
     assert_eq!(with_fate(&world, Fate::Replaced), ["tolerations"]);
     assert_eq!(
         world
-            .notices("replaces what the old pods have: tolerations")
+            .notices("overrides these settings of the old pods: tolerations")
             .len(),
         1
     );
@@ -219,7 +219,7 @@ fn options_and_variables_are_carried_over_from_wherever_they_are() {
     assert!(
         of_start(&world.facts())[0]
             .message
-            .contains("a script sets a value")
+            .contains("is computed by a script")
     );
 }
 

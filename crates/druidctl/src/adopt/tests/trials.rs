@@ -106,7 +106,7 @@ fn a_class_has_to_give_each_member_a_volume() {
         (
             Some("local"),
             Some(&volumes[1..]),
-            "2 prepared ones are available for 3 members",
+            "available for only 2 of 3 members",
         ),
     ] {
         let verdict = judge(name, Some(&classes), volumes);
@@ -198,8 +198,8 @@ fn no_claim_is_made_that_could_use_up_or_leave_a_volume() {
     let free =
         json!([{"metadata": {}, "spec": {"storageClassName": "new"}, "status": {"phase": "Available"}}]);
     for (classes, volumes, cause) in [
-        (None, None, "may not list StorageClasses"),
-        (class("Delete"), None, "may not list PersistentVolumes"),
+        (None, None, "permission to list StorageClasses"),
+        (class("Delete"), None, "permission to list PersistentVolumes"),
         (class("Delete"), Some(typed(&free)), "would use up"),
         (class("Retain"), Some(Vec::new()), "would stay behind"),
     ] {
@@ -211,7 +211,7 @@ fn no_claim_is_made_that_could_use_up_or_leave_a_volume() {
             "{verdict:?}"
         );
         assert!(findings.warnings[0].contains(cause), "{findings:?}");
-        assert!(!findings.summary().contains("Nothing is in the way"));
+        assert!(!findings.summary().contains("All checks passed"));
     }
 }
 

@@ -64,7 +64,7 @@ fn member_names(facts: &Facts, users: &str, certificate: &str, findings: &mut Fi
     if let Some(host) = hosts.find(|host| !is_valid_for(certificate, host)) {
         findings.obstacles.push(Reason::Tls.because(
             format!("the new members' certificate for {users} isn't valid for {host}"),
-            "Add the name: see docs/usage/tls.md#use-your-own-certificates.",
+            "Add this name to the certificate: see docs/usage/tls.md#use-your-own-certificates.",
         ));
     }
 }
@@ -86,7 +86,8 @@ async fn as_client(
         .await
     {
         findings.obstacles.push(Reason::Tls.because(
-            format!("Druid can't call the old members with the CA and the client certificate of spec.etcd.clientUrlTls: {cause}"),
+            format!("Druid can't call the old members with the CA and the client certificate of \
+                 spec.etcd.clientUrlTls: {cause}"),
             "Use the old members' CA. If they have authentication on, set spec.etcd.authSecretRef, or make the certificate's \
              common name a user with the role root.",
         ));
@@ -121,7 +122,7 @@ async fn as_peer(observer: &Observer, facts: &Facts, own: &Certificates, finding
             member.pod
         ),
         format!(
-            "Use the CA of the old members' peers.{}",
+            "Use the CA that has signed the old members' peer certificates.{}",
             conditions.collect::<String>()
         ),
     ));
@@ -135,10 +136,18 @@ pub(in crate::adopt) fn changes_for_clients(source: &Source, cas: &str, server: 
     );
     let mut found = Vec::new();
     if !old.is_subset(&new) {
-        found.push("The new members lack a CA that the old ones trust. Clients with certificates of that CA are locked out.".to_owned());
+        found.push(
+            "The new members lack a CA that the old ones trust. Clients with certificates from that CA will \
+             be locked out."
+                .to_owned(),
+        );
     }
     if !new.is_subset(&old) {
-        found.push("The new members trust a CA that the old ones don't. If it has signed their certificate, clients need it.".to_owned());
+        found.push(
+            "The new members trust a CA that the old ones don't. If that CA has signed the new members' \
+             certificate, clients have to trust it too."
+                .to_owned(),
+        );
     }
     let kept = subject_names(server);
     let mut lost = subject_names(source.file_of("cert-file").unwrap_or_default());
@@ -152,7 +161,8 @@ pub(in crate::adopt) fn changes_for_clients(source: &Source, cas: &str, server: 
     });
     if !lost.is_empty() {
         found.push(format!(
-            "The new members' certificate lacks {}, which the old one has. Clients that use such a name refuse it.",
+            "The new members' certificate lacks {}, which the old one has. Clients that connect to such a \
+             name will reject the certificate.",
             Vec::from_iter(lost).join(", ")
         ));
     }

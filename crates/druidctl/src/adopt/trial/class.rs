@@ -39,7 +39,8 @@ impl Verdict {
             Self::Untried(cause) => findings.not_tried("The storage class", cause),
             Self::Fails(message) => findings.obstacles.push(Reason::StorageClass.because(
                 message,
-                "Set spec.storageClass in the file of -f to a class that provisions volumes, or prepare a volume for each member.",
+                "Set spec.storageClass in your Etcd manifest (-f) to a class that provisions volumes, or \
+                 create a PersistentVolume for each member.",
             )),
         }
     }
@@ -100,14 +101,18 @@ pub(in crate::adopt) fn judge(
     volumes: Option<&[PersistentVolume]>,
 ) -> Verdict {
     let Some(classes) = classes else {
-        return Verdict::Untried("you may not list StorageClasses".to_owned());
+        return Verdict::Untried("you lack the permission to list StorageClasses".to_owned());
     };
     let class = class_of(facts, classes);
     if class.is_some_and(|class| has_provisioned(facts, class)) {
         return Verdict::Works;
     }
     let Some(volumes) = volumes else {
-        return Verdict::Untried("you may not list PersistentVolumes to count prepared ones".to_owned());
+        return Verdict::Untried(
+            "you lack the permission to list PersistentVolumes, so the pre-provisioned ones can't be \
+             counted"
+                .to_owned(),
+        );
     };
     let name = class
         .map(StorageClass::name_any)
@@ -127,21 +132,25 @@ pub(in crate::adopt) fn judge(
     }
     if let Some(class) = class.filter(|class| class.provisioner != NO_PROVISIONER) {
         return if free > 0 {
-            Verdict::Untried("a claim would use up one of its prepared volumes".to_owned())
+            Verdict::Untried("a test claim would use up one of its pre-provisioned volumes".to_owned())
         } else if class.reclaim_policy.as_deref() == Some("Retain") {
-            Verdict::Untried("it retains volumes, so one would stay behind".to_owned())
+            Verdict::Untried("its reclaim policy is Retain, so a test volume would stay behind".to_owned())
         } else {
             Verdict::Unproven
         };
     }
     let lack = match (class, name) {
-        (_, Some(name)) if name.is_empty() => "too few volumes without a class are prepared".to_owned(),
+        (_, Some(name)) if name.is_empty() => {
+            "there are too few PersistentVolumes without a StorageClass".to_owned()
+        }
         (Some(_), Some(name)) => format!("StorageClass {name} provisions no volumes"),
         (None, Some(name)) => format!("there is no StorageClass {name}"),
         (_, None) => "there is no default StorageClass".to_owned(),
     };
     Verdict::Fails(match free {
         0 if class.is_none() => lack,
-        _ => format!("{lack}, and {free} prepared ones are available for {members} members"),
+        _ => {
+            format!("{lack}, and pre-provisioned volumes are available for only {free} of {members} members")
+        }
     })
 }

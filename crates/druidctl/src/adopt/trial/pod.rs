@@ -107,8 +107,8 @@ async fn create(scope: &Scope, pod: &Pod, facts: &Facts) -> kube::Result<Box<Pod
 
 fn fault(cause: &str) -> Obstacle {
     Reason::Pod.because(
-        format!("a pod like those of the new members doesn't start: {cause}"),
-        "Create what is missing, make room, or correct the file of -f.",
+        format!("a test pod with the settings of the new members doesn't start: {cause}"),
+        "Create what is missing, free up capacity or quota, or correct your Etcd manifest (-f).",
     )
 }
 
@@ -202,7 +202,7 @@ async fn await_start(scope: &Scope, name: &str) -> Result<Option<(Box<Pod>, Stri
         if let Some(cause) = failure(&pod, &events, start.elapsed()) {
             return Ok(Some((pod, cause)));
         }
-        progress.show_on_terminal(&format!("trying pod {name}: {}", state(&pod, &events)));
+        progress.show_on_terminal(&format!("waiting for test pod {name}: {}", state(&pod, &events)));
         sleep(POLL_INTERVAL).await;
     }
 }

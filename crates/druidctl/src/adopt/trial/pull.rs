@@ -65,7 +65,8 @@ pub(super) fn judge(
 ) -> bool {
     let Some(nodes) = nodes else {
         let cause = format!(
-            "it can't be pulled ({cause}), and you may not list the nodes, which all need a copy of it then"
+            "it can't be pulled ({cause}), and you lack the permission to list the nodes, to check that \
+             each has a copy"
         );
         findings.not_tried(&format!("Image {image}"), &cause);
         return true;
@@ -77,18 +78,26 @@ pub(super) fn judge(
     };
     let Some(lacking) = unlisted().find(|node| images(node).len() < MAX_LISTED_IMAGES) else {
         if unlisted().next().is_some() {
-            let cause =
-                format!("it can't be pulled ({cause}), and the nodes have too many images to list them all");
+            let cause = format!(
+                "it can't be pulled ({cause}), and some nodes don't list all their images, so it is unknown \
+                 whether each has a copy"
+            );
             findings.not_tried(&format!("Image {image}"), &cause);
         } else {
-            findings.warnings.push(format!("Image {image} can't be pulled. Today's nodes have a copy, but a new node can't run a member without one."));
+            findings.warnings.push(format!(
+                "Image {image} can't be pulled. The current nodes have a copy, but a new node can't run a \
+                 member without one."
+            ));
         }
         return true;
     };
     findings.obstacles.push(Reason::Pod.because(
-        format!("image {image} can't be pulled, and node {} doesn't list it: {cause}", lacking.name_any()),
-        "Push the image to a registry, or add its pull secret. Or name another image of the same minor version as \
-         spec.etcd.image in the file of -f.",
+        format!(
+            "image {image} can't be pulled, and node {} doesn't have a copy: {cause}",
+            lacking.name_any()
+        ),
+        "Push the image to a registry, or add its pull secret. Or name another image of the same minor \
+         version as spec.etcd.image in your Etcd manifest (-f).",
     ));
     false
 }

@@ -43,11 +43,14 @@ pub(in crate::adopt) async fn clean_up(
             }
         }
     };
-    timeout(CONTROLLER_TIMEOUT, Box::pin(all)).await.unwrap_or_else(|_| {
-        refuse(format!(
-            "the trial's Etcd, pod or Certificates are still there after {CONTROLLER_TIMEOUT:?}: look at their finalizers, and run the command again"
-        ))
-    })
+    timeout(CONTROLLER_TIMEOUT, Box::pin(all))
+        .await
+        .unwrap_or_else(|_| {
+            refuse(format!(
+                "the trial's Etcd, pod or Certificates still exist after {CONTROLLER_TIMEOUT:?}: check \
+                 their finalizers, and run the command again"
+            ))
+        })
 }
 
 /// Preconditions that delete only this version of the object. An Etcd that has changed since it was checked may have
@@ -136,7 +139,8 @@ fn is_child(object: &impl Resource, etcd: &Etcd) -> bool {
     owners.any(|owner| Some(&owner.uid) == etcd.metadata.uid.as_ref())
 }
 
-/// Returns false if the object doesn't meet the preconditions. In the foreground, the object stays until its children are gone.
+/// Returns false if the object doesn't meet the preconditions. This is a foreground deletion, so the object stays until
+/// its children are gone.
 async fn delete<K: Kind>(scope: &Scope, object: &K, preconditions: Preconditions) -> Result<bool> {
     let (name, params) = (
         object.name_any(),

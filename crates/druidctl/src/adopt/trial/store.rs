@@ -2,6 +2,7 @@
 
 use api::{steward::flags::store_flags, v1alpha1::StoreSpec};
 use serde::Deserialize;
+use terminal::counted;
 
 use super::{Findings, account};
 use crate::{
@@ -33,13 +34,16 @@ struct Failure {
 pub(super) async fn check(scope: &Scope, pod: &str, facts: &Facts, findings: &mut Findings) -> Result<()> {
     let pending = account::pending_annotations(facts).join(", ");
     if !pending.is_empty() {
-        let cause = format!("ServiceAccount {} gets {pending} only in the move", facts.name());
+        let cause = format!(
+            "ServiceAccount {} isn't annotated with {pending} until the move starts",
+            facts.name()
+        );
         findings.not_tried("The store", &cause);
         return Ok(());
     }
     let backup = &facts.etcd.spec.backup;
     let progress = Progress::start();
-    progress.show_on_terminal("trying the store");
+    progress.show_on_terminal("testing the store");
     if let Some(store) = &backup.store {
         let output = probe(scope, pod, store, None).await?;
         judge("spec.backup.store", &output, facts, findings);
@@ -76,7 +80,7 @@ async fn probe(scope: &Scope, pod: &str, store: &StoreSpec, role: Option<&str>) 
 /// Adds what the steward's `output` says about the store in this field. Pure.
 pub(in crate::adopt) fn judge(field: &str, output: &[u8], facts: &Facts, findings: &mut Findings) {
     let Ok(answer) = serde_json::from_slice::<Answer>(output) else {
-        let cause = "the steward gave no answer. Try the store yourself";
+        let cause = "the steward in the test pod printed no result. Test the store yourself";
         return findings.not_tried(field, cause);
     };
     let mut block =
@@ -84,10 +88,11 @@ pub(in crate::adopt) fn judge(field: &str, output: &[u8], facts: &Facts, finding
     if let Some(error) = answer.error {
         return block(
             format!(
-                "{field} doesn't work from a pod like the members': {}",
+                "{field} can't be used from a test pod with the settings of the new members: {}",
                 error.message
             ),
-            "Correct the store in the file of -f, its Secret, or its rights: see docs/usage/backups.md.",
+            "Correct the store in your Etcd manifest (-f), the store's Secret, or the permissions of its \
+             credentials: see docs/usage/backups.md.",
         );
     }
     let (store, own) = (
@@ -96,18 +101,20 @@ pub(in crate::adopt) fn judge(field: &str, output: &[u8], facts: &Facts, finding
     );
     match answer.cluster_id {
         Some(id) if u64::from_str_radix(&id, 16).ok() != own => block(
-            format!("{store} has backups of another etcd cluster, {id}"),
+            format!("{store} contains backups of another etcd cluster, {id}"),
             &format!("Choose another {field}.prefix: two clusters must not share one."),
         ),
         None if answer.snapshots > 0 => findings.warnings.push(format!(
-            "{store} has {} snapshots that don't name their cluster. If they are another one's, choose another prefix.",
-            answer.snapshots
+            "{store} contains {} without a cluster ID. If another cluster has stored its backups there, \
+             choose another prefix.",
+            counted(answer.snapshots, "snapshot")
         )),
         _ => {}
     }
     if let Some(cause) = answer.not_deleted {
         findings.warnings.push(format!(
-            "The small object with which {store} was tried stays there: {cause}. Unless the bucket locks objects, old backups stay too."
+            "A small test object couldn't be deleted from {store}: {cause}. Unless an object lock is the \
+             cause, Druid won't be able to delete old backups either."
         ));
     }
 }
