@@ -18,7 +18,7 @@ pub enum Error {
     #[error(transparent)]
     Database(#[from] bolt::Error),
     /// Bucket `key` has an entry that is no record.
-    #[error("bucket key holds {0:?}, which is no record")]
+    #[error("bucket key holds {0:?}, which isn't a record")]
     NoRecord(Vec<u8>),
     #[error("write of the dump failed")]
     Write(#[from] io::Error),

@@ -28,7 +28,7 @@ pub(crate) fn for_each_event<E: From<io::Error>>(
     while let Some(entry) = cursor.next_entry().map_err(io::Error::other)? {
         let parsed = RecordKey::parse(entry.key).zip(KeyValue::parse(entry.value));
         let (key, record) =
-            parsed.ok_or_else(|| io::Error::other("bucket key has an entry that is no record"))?;
+            parsed.ok_or_else(|| io::Error::other("bucket key has an entry that isn't a record"))?;
         if key.revision.main < first {
             continue;
         }

@@ -67,13 +67,13 @@ impl SafePath {
         let file = File::from(opened.map_err(|error| match error {
             nix::Error::ELOOP => invalid(IS_LINK),
             // A socket.
-            nix::Error::ENXIO => invalid("is no regular file"),
+            nix::Error::ENXIO => invalid("isn't a regular file"),
             error => error.into(),
         })?);
         if file.metadata()?.is_file() {
             Ok(file)
         } else {
-            Err(invalid("is no regular file"))
+            Err(invalid("isn't a regular file"))
         }
     }
 
@@ -110,7 +110,7 @@ impl SafePath {
         if bytes.len() as u64 > max_len {
             return Err(io::Error::new(
                 io::ErrorKind::FileTooLarge,
-                format!("has more than {max_len} bytes, the most that is read of it"),
+                format!("is larger than the limit of {max_len} bytes"),
             ));
         }
         Ok(bytes)

@@ -89,7 +89,7 @@ fn decode(bytes: &[u8], position: LogPosition) -> Result<RaftSnapshot, &'static 
         index: snapshot.metadata.index,
     };
     if found != position {
-        return Err("it is another one than its name says");
+        return Err("its content doesn't match its name");
     }
     let peer_urls = members::peer_urls(snapshot.data()).unwrap_or_default();
     Ok(RaftSnapshot {

@@ -297,7 +297,7 @@ fn is_absent_or_empty(dir: &SafePath) -> Result<bool, Rejection> {
         Ok(names) => Ok(names.is_empty()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
-            Err(invalid(format!("{} is no folder", dir.path().display())))
+            Err(invalid(format!("{} isn't a folder", dir.path().display())))
         }
         Err(error) => Err(unreadable(dir, &error)),
     }

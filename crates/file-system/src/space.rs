@@ -150,7 +150,8 @@ impl Reserve {
             return Ok(());
         }
         let reserve = self.0.div_ceil(1 << 20);
-        let cause = format!("No space left beside the {reserve} MiB that stay free for etcd and the node");
+        let cause =
+            format!("No space left apart from the {reserve} MiB that are reserved for etcd and the node");
         Err(io::Error::new(io::ErrorKind::StorageFull, cause))
     }
 }

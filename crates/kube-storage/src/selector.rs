@@ -29,7 +29,10 @@ pub enum Scope {
 pub enum SelectorError {
     #[error("{0:?} is neither TYPE nor TYPE/NAME: write deploy/web, secrets, or secrets db db-admin")]
     Malformed(String),
-    #[error("name the objects, such as namespace/shop, or their namespace, or ask for all namespaces")]
+    #[error(
+        "no objects are selected: name the objects (such as namespace/shop), give a namespace, or ask for \
+         all namespaces"
+    )]
     Empty,
 }
 

@@ -36,7 +36,8 @@ pub enum Obstacle {
     #[error("more than {MAX_OBJECTS} objects are selected: select one namespace or kind at a time")]
     TooManyObjects,
     #[error(
-        "the Namespace of the objects can't come back: choose an earlier point, restore its owner too, or create it"
+        "the Namespace of the objects can't be restored: choose an earlier point, restore its owner too, or \
+         create it"
     )]
     BlockedNamespace { name: String, cause: String },
     #[error(
@@ -45,7 +46,8 @@ pub enum Obstacle {
     )]
     UnknownBeginning(i64),
     #[error(
-        "the backups lack the changes just before revision {0}, and the search for the deletions isn't complete there: check the names, or name a point before the deletion"
+        "the backups lack the changes just before revision {0}, so the search for the deletions can't be \
+         completed: check the names, or name a point before the deletion"
     )]
     Gap(i64),
 }

@@ -78,7 +78,12 @@ impl Client {
                         && (error.is_refusal()
                             || error.kind() == ErrorKind::AccessDenied && details == DETAILS) =>
                 {
-                    warn!(%error, details = details[0], "can't list details: snapshots that are marked as excluded aren't recognized");
+                    warn!(
+                        %error,
+                        details = details[0],
+                        "can't list the blobs with their details: snapshots that are marked as excluded \
+                         aren't recognized"
+                    );
                     details = &details[1..];
                     continue;
                 }

@@ -93,7 +93,9 @@ impl StoreConfig {
             .or_else(|| self.env("STORAGE_CONTAINER"))
             .ok_or_else(|| {
                 let variable = format!("{}STORAGE_CONTAINER", self.role.env_prefix());
-                invalid(format!("no container: set one or the variable {variable}"))
+                invalid(format!(
+                    "no bucket or container is given: set one, or set the variable {variable}"
+                ))
             })
     }
 
@@ -102,7 +104,7 @@ impl StoreConfig {
         let parts: Vec<_> = self.prefix.split('/').filter(|part| !part.is_empty()).collect();
         if parts.iter().any(|part| matches!(*part, "." | "..")) {
             return Err(invalid(format!(
-                "store prefix {:?} has a relative part",
+                "store prefix {:?} contains a relative path segment",
                 self.prefix
             )));
         }
@@ -123,6 +125,6 @@ pub(crate) fn check_scheme(endpoint: &str, allow_http: bool) -> Result<()> {
              endpointOverride that begins with http://",
         )),
         Some("http" | "https") => Ok(()),
-        _ => Err(invalid("the endpoint is no http or https URL")),
+        _ => Err(invalid("the endpoint isn't an http or https URL")),
     }
 }

@@ -79,7 +79,8 @@ impl<R: Read> Read for LimitedReader<R> {
         self.position += count as u64;
         if self.position > self.limit {
             let message = format!(
-                "it inflates to more than {} bytes. If it is that large, raise spec.etcd.quota or --max-snapshot-size",
+                "it decompresses to more than {} bytes. If that size is expected, raise spec.etcd.quota or \
+                 --max-snapshot-size",
                 self.limit
             );
             return Err(Error::new(ErrorKind::SnapshotTooLarge, "decompress", message).into());

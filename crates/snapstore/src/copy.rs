@@ -198,7 +198,7 @@ async fn without_damaged(
             && let Err(error) = prepare::check(source, &suspect).await
             && error.kind() == ErrorKind::Corrupt
         {
-            warn!(%name, %error, "copying without it: other snapshots have its revisions");
+            warn!(%name, %error, "skipping this snapshot in the copy: other snapshots contain its revisions");
             return Some(rest);
         }
     }

@@ -88,7 +88,7 @@ pub(crate) fn require_secret(config: &StoreConfig, paths: &[PathBuf]) -> Result<
     match paths.first() {
         // A new configuration reaches a pod before its volumes do.
         None => Err(unavailable(format!(
-            "this pod gets Secret {secret} when it is replaced"
+            "Secret {secret} isn't mounted until this pod is replaced"
         ))),
         Some(path) if files(path).is_ok_and(|files| files.is_empty()) => Err(unavailable(format!(
             "Secret {secret} is missing or empty, or hasn't reached this pod yet"

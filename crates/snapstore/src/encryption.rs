@@ -58,9 +58,10 @@ impl Encryption {
     /// The key for new snapshots. `None` only if encryption is off.
     pub(crate) fn current_key(&self) -> Result<Option<Key>> {
         let why = match (self, self.keys()?.pop()) {
-            (Self::Keys(path), None) => format!("there is none in {}", path.display()),
+            (Self::Keys(path), None) => format!("there is no key in {}", path.display()),
             (Self::KeysPending, _) => {
-                "this pod is older than spec.backup.encryption, and has to be replaced".to_owned()
+                "this pod was created before spec.backup.encryption was set, and has to be replaced"
+                    .to_owned()
             }
             (_, key) => return Ok(key),
         };

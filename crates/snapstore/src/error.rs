@@ -132,7 +132,7 @@ impl ErrorKind {
             Self::Unavailable => "store unavailable",
             Self::Throttled => "throttled by the store",
             Self::TooSlow => "the store is too slow",
-            Self::ClockSkewed => "clocks differ",
+            Self::ClockSkewed => "clock skew",
             Self::BadResponse => "the response violates the protocol",
             Self::PayloadRejected => "payload rejected",
             Self::Corrupt => "content is not what was announced",
@@ -233,7 +233,8 @@ impl Error {
     /// The error of a listing that exceeds its limit.
     pub fn too_many(action: &str, limit: usize) -> Self {
         let detail = format!(
-            "the listing has more than {limit} objects, or too long names: delete foreign objects, and keep fewer delta snapshots"
+            "the listing has more than {limit} objects, or their names are too long: delete objects that \
+             aren't backups, and keep fewer delta snapshots"
         );
         let mut error = Self::new(ErrorKind::BadResponse, action, detail);
         error.0.is_too_many = true;

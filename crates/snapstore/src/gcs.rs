@@ -136,7 +136,7 @@ impl Client {
             let page: Page = self.fetch(request, action).await.map_err(Error::for_bucket)?;
             let bad = |detail: String| Error::new(ErrorKind::BadResponse, action, detail);
             if page.kind != LIST_KIND {
-                return Err(bad(format!("the response is no {LIST_KIND}")));
+                return Err(bad(format!("the response isn't a {LIST_KIND}")));
             }
             pages.check(page.items.iter().map(|resource| resource.name.as_str()))?;
             let has_no_size = |resource: &&Resource| resource.size.parse::<u64>().is_err();

@@ -182,8 +182,13 @@ pub(crate) fn encode(
         },
     };
     let envelope = Envelope::seal(PAYLOAD_TYPE, &manifest, key);
-    let envelope = envelope
-        .map_err(|error| Error::new(ErrorKind::Other, format!("describe {name}"), error.to_string()))?;
+    let envelope = envelope.map_err(|error| {
+        Error::new(
+            ErrorKind::Other,
+            format!("create the manifest of {name}"),
+            error.to_string(),
+        )
+    })?;
     Ok(envelope.into())
 }
 
@@ -237,7 +242,7 @@ impl Attestation {
             Err(malformed) => Self::Invalid(format!("its manifest {malformed}")),
             // Otherwise a signed snapshot could be stored under another name, together with its manifest.
             Ok((manifest, _)) if !manifest.describes(snapshot) => {
-                Self::Invalid(format!("its manifest is that of {}", manifest.snapshot))
+                Self::Invalid(format!("its manifest belongs to {}", manifest.snapshot))
             }
             Ok((manifest, Signer::Nobody)) => Self::Unsigned(manifest),
             Ok((manifest, Signer::Known)) => Self::Signed(manifest),

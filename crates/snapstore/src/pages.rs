@@ -127,7 +127,7 @@ impl<'a> Pages<'a> {
                 && goes_back(last, key)
                 && !(self.has_versions && last == key)
             {
-                let detail = format!("the listing goes back: {key:?} comes on a page after {last:?}");
+                let detail = format!("the listing is out of order: {key:?} comes on a page after {last:?}");
                 return Err(self.bad(detail));
             }
             // The versions of a page and its delete markers are two lists.
@@ -171,7 +171,9 @@ impl<'a> Pages<'a> {
         let token = token.filter(|token| !token.is_empty());
         match (is_truncated, token) {
             (Some(false), _) => Ok(None),
-            (Some(true), None) => Err(self.bad("the listing is incomplete, and doesn't say how it goes on")),
+            (Some(true), None) => {
+                Err(self.bad("the listing is incomplete, and doesn't say where it continues"))
+            }
             (None, None) => Err(self.bad("the listing doesn't say whether it is complete")),
             (_, Some(token)) => self.follow(token).map(Some),
         }
@@ -189,7 +191,7 @@ impl<'a> Pages<'a> {
         if self.tokens.insert(hasher.finish()) {
             Ok(token)
         } else {
-            Err(self.bad("the listing goes in a circle: a page points at one that was read already"))
+            Err(self.bad("the listing loops: a page points to a page that was already read"))
         }
     }
 }
@@ -281,6 +283,6 @@ mod tests {
             .check(std::iter::repeat_n(key.as_str(), MAX_KEY_BYTES / key.len()))
             .unwrap();
         let error = pages.check(["l"]).unwrap_err();
-        assert!(error.to_string().contains("too long names"), "{error}");
+        assert!(error.to_string().contains("names are too long"), "{error}");
     }
 }

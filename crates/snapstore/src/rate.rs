@@ -54,7 +54,8 @@ impl MinimumRate {
 /// A transfer was slower than the minimum rate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{bytes} bytes came or went in {window:?}, {total} in all{}: given up (at least {} are expected in that time)",
+    "aborted after transferring only {bytes} bytes in {window:?} ({total}{} in total): at least {} bytes \
+     are expected in that time",
     .length.map_or_else(String::new, |length| format!(" of {length}")),
     .limit.bytes
 )]
@@ -235,8 +236,8 @@ mod tests {
             total: 30,
             length: Some(5000),
         };
-        let expected = "20 bytes came or went in 100s, 30 in all of 5000: given up \
-                        (at least 1000 are expected in that time)";
+        let expected = "aborted after transferring only 20 bytes in 100s (30 of 5000 in total): \
+                        at least 1000 bytes are expected in that time";
         assert_eq!(slow.to_string(), expected);
     }
 }

@@ -17,11 +17,11 @@
 //!
 //! # Example
 //!
-//! The limit is one full snapshot, and the window for point-in-time recovery is 24 hours. The store has verified,
-//! scheduled full snapshots at revisions 100 (Monday 06:00), 200 (Monday 12:00) and 300 (Tuesday 12:00), with deltas in
-//! between. On Tuesday at 13:00, the chain of 300 stays because it is the newest. The chain of 200 is beyond the limit,
-//! but stays because a restore to Monday 13:00 needs it. The chain of 100 was superseded 25 hours ago, so it is
-//! deleted: first its deltas, from the newest to the oldest, and then its full snapshot.
+//! The limit is one full snapshot, and the retention window is 24 hours. The store has verified, scheduled full
+//! snapshots at revisions 100 (Monday 06:00), 200 (Monday 12:00) and 300 (Tuesday 12:00), with deltas in between. On
+//! Tuesday at 13:00, the chain of 300 stays because it is the newest. The chain of 200 is beyond the limit, but stays
+//! because a restore to Monday 13:00 needs it. The chain of 100 was superseded 25 hours ago, so it is deleted: first
+//! its deltas, from the newest to the oldest, and then its full snapshot.
 
 mod chains;
 mod collect;

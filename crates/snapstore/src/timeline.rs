@@ -1,4 +1,4 @@
-//! Timelines: the histories that the snapshots below one prefix belong to, and which of them has replaced which.
+//! The timelines that the snapshots below one prefix belong to, and which of them has replaced which.
 //!
 //! A timeline is the unbroken history of one cluster. Each restore begins a new one, in which the same revision means
 //! another write. Its steward stores a [`Record`] before the first snapshot, and each manifest names the timeline. The
@@ -61,7 +61,7 @@ pub struct Timeline {
     pub newest: Option<SnapshotName>,
     /// The revision of the newest full snapshot that has counted its keys, and their number.
     pub counted_keys: Option<(i64, i64)>,
-    /// The later timelines that its steward has found in the store, while it went on storing.
+    /// The later timelines that this timeline's steward found in the store while it kept storing snapshots.
     pub outlives: BTreeSet<String>,
     pub record: Option<Arc<Record>>,
 }
@@ -122,7 +122,7 @@ impl Timeline {
         for record in record::in_force(records) {
             let recorded = Self::of_record(record);
             match timelines.iter_mut().find(|timeline| timeline.id == recorded.id) {
-                // The manifests know better which Etcd has run the cluster last.
+                // The manifests are more current than the record about which Etcd ran the cluster last.
                 Some(timeline) => timeline.merge(Self {
                     until: Timestamp::MIN,
                     ..recorded
@@ -223,7 +223,7 @@ impl Timeline {
         self.follows(other) && (self.is_of_same_etcd(other) || !other.went_on_beside(self))
     }
 
-    /// Whether this timeline looked like the replacement of `other`, which has gone on since.
+    /// Whether this timeline looked like the replacement of `other`, but `other` has stored snapshots since.
     pub fn is_outlived_by(&self, other: &Self) -> bool {
         self.follows(other) && !self.replaces(other)
     }
@@ -254,7 +254,7 @@ impl Timeline {
         if names_other != other.lineage.replaces(&self.id) {
             return names_other;
         }
-        // Two histories that were stored apart, and then put into one folder, have no order.
+        // Two timelines that were stored apart, and then put into one folder, have no order.
         let is_apart = |one: &Self, other: &Self| {
             one.has_snapshots() && one.record.is_some() && one.seen_of(other).is_none()
         };

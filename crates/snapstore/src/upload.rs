@@ -109,7 +109,7 @@ async fn difference(store: &dyn ObjectStore, found: &ObjectHead, sent: &Sent) ->
         Err(error) if error.kind() == ErrorKind::Corrupt => false,
         equal => equal?,
     };
-    Ok((!equal).then(|| "the store has other content than was sent".to_owned()))
+    Ok((!equal).then(|| "the stored content differs from what was sent".to_owned()))
 }
 
 async fn has_content(store: &dyn ObjectStore, object: &Object, content: &[u8]) -> Result<bool> {
@@ -153,7 +153,7 @@ where
         Error::new(
             ErrorKind::PayloadRejected,
             action,
-            format!("the store takes at most {max_parts} parts"),
+            format!("the store accepts at most {max_parts} parts"),
         )
     };
     let parts = content

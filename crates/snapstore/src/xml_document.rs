@@ -18,10 +18,15 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &[u8], roots: &[&str], action: &s
             let found = found.chars().take(40).collect::<String>();
             let expected = roots[0];
             return Err(bad(format!(
-                "the response is a document {found:?}, not {expected}"
+                "the response's root element is {found:?}, not {expected}"
             )));
         }
-        None => return Err(bad(format!("the response is no document {}", roots[0]))),
+        None => {
+            return Err(bad(format!(
+                "the response isn't an XML document of type {}",
+                roots[0]
+            )));
+        }
     }
     quick_xml::de::from_reader(body).map_err(|e| bad(format!("invalid response: {e}")))
 }

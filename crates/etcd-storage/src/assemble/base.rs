@@ -69,7 +69,7 @@ impl Base {
             let Some((key, value)) = RecordKey::parse(entry.key).zip(KeyValue::parse(entry.value)) else {
                 return Err(in_base(bolt::Error::Page {
                     page: records.root_page(),
-                    what: "is the root of bucket key, which has an entry that is no record",
+                    what: "is the root of bucket key, which has an entry that isn't a record",
                 }));
             };
             if key.revision.main > self.revision {

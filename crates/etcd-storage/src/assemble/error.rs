@@ -26,22 +26,23 @@ pub enum Error {
     #[error("{object} ends at revision {found}, but its name says {stated}")]
     LastRevisionMismatch { object: String, stated: i64, found: i64 },
     /// The target is before the history of the chain, which is compacted up to `compacted`.
-    #[error("revision {target} can't be had from {object}: its history begins after {compacted}")]
+    #[error("revision {target} can't be read from {object}: its history begins after {compacted}")]
     TargetCompacted {
         object: String,
         target: i64,
         compacted: i64,
     },
     /// The chain ends before the target.
-    #[error("revision {target} can't be had: the chain ends at {reached}")]
+    #[error("revision {target} isn't available: the chain ends at {reached}")]
     TargetNotReached { target: i64, reached: i64 },
     /// A restore to a point in time needs to know when each event was received.
     #[error("delta snapshot {object} doesn't say when revision {revision} was received")]
     NoTime { object: String, revision: i64 },
     /// The steward has received the event late.
     #[error(
-        "revision {revision} was written between {not_before} and {received}, so it isn't known what was there at that time: \
-         choose a revision of the same timeline instead (--revision), up to {before} for the state before it", before = .revision - 1
+        "revision {revision} was written between {not_before} and {received}, so the state at the requested \
+         time isn't known: choose a revision of the same timeline instead (--revision), up to {before} for \
+         the state before it", before = .revision - 1
     )]
     TimeUnknown {
         revision: i64,
@@ -50,13 +51,13 @@ pub enum Error {
     },
     /// The revision can't be raised by so much.
     #[error(
-        "revision {revision} can't be raised by {amount}: a restored etcd may begin at revision {} at the most, \
-         since it panics behind 2^63 - 1",
+        "revision {revision} can't be raised by {amount}: a restored etcd must start at revision {} or \
+         lower, because etcd panics beyond 2^63 - 1",
         MAX_START_REVISION
     )]
     RevisionTooHigh { revision: i64, amount: i64 },
     /// The check of a compacted snapshot found something else than the compaction wrote.
-    #[error("the compacted snapshot is not what was computed: {0}")]
+    #[error("the compacted snapshot failed its consistency check: {0}")]
     Miscomputed(String),
     #[error("write of the database failed")]
     Write(#[source] bolt::Error),

@@ -43,8 +43,8 @@ impl LeaseReport {
         let count = self.unknown_count;
         (count > 0).then(|| {
             format!(
-                "no snapshot has the TTL of {count} leases, so their keys expire {ASSUMED_LEASE_TTL} s after etcd \
-                 starts, unless clients renew those leases"
+                "no snapshot records the TTL of {count} of the leases, so the attached keys expire \
+                 {ASSUMED_LEASE_TTL} s after etcd starts, unless clients renew the leases"
             )
         })
     }

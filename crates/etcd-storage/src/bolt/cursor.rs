@@ -175,7 +175,7 @@ impl<'a> Cursor<'a> {
         let damaged = |what| Error::Page { page: 0, what };
         let header = PageHeader::read(page).ok_or_else(|| damaged("inline bucket without a page"))?;
         if header.flags != LEAF_PAGE {
-            return Err(damaged("inline bucket whose page is no leaf"));
+            return Err(damaged("inline bucket whose page isn't a leaf"));
         }
         self.stack.push(Frame {
             page: page.to_vec(),

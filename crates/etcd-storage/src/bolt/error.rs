@@ -16,7 +16,7 @@ pub enum Error {
     #[error("not a usable database: first meta page: {first}; second meta page: {second}")]
     NoMeta { first: MetaError, second: MetaError },
     /// The file of `len` bytes is shorter than its pages.
-    #[error("database is cut: {len} bytes, but its {pages} pages need {pages} x {page_size}")]
+    #[error("database is truncated: {len} bytes, but its {pages} pages need {pages} x {page_size}")]
     Truncated { len: u64, pages: u64, page_size: usize },
     /// A page isn't what its parent asks for, or its content is damaged.
     #[error("database is damaged: page {page}: {what}")]

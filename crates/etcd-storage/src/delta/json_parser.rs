@@ -139,7 +139,7 @@ impl<R: Read> Parser<R> {
         if decoder.partial_len == 0 {
             Ok(())
         } else {
-            self.malformed("base64 of a length that is no multiple of 4")
+            self.malformed("base64 whose length isn't a multiple of 4")
         }
     }
 
@@ -238,7 +238,7 @@ impl<R: Read> Parser<R> {
                 return Ok(());
             }
             if end {
-                return self.malformed("string without end");
+                return self.malformed("unterminated string");
             }
             if stop.is_some() {
                 let unescaped = self.escape()?;

@@ -23,23 +23,24 @@ pub enum Error {
     #[error("not a database: {0}")]
     Meta(#[from] MetaError),
     /// The database of `len` bytes ends within a page, or before its last one.
-    #[error("database of {len} bytes is cut: its pages have {page_size} bytes")]
+    #[error("database of {len} bytes is truncated: its pages have {page_size} bytes")]
     Truncated { len: u64, page_size: usize },
     /// More follows than bbolt ever allocates behind the last page.
     #[error(
-        "goes on behind the end of its database: {len} bytes so far, but its {pages} pages need {pages} x {page_size}"
+        "contains data after the end of its database: {len} bytes so far, but its {pages} pages need \
+         {pages} x {page_size}"
     )]
     TrailingData { len: u64, pages: u64, page_size: usize },
     /// The structure of the database is damaged, whether or not the checksum matches.
     #[error("database is damaged: page {page} {what}")]
     Structure { page: u64, what: &'static str },
     /// The snapshot is a database of another program.
-    #[error("not a database of etcd: it has no bucket {name:?}")]
+    #[error("not an etcd database: it has no bucket {name:?}")]
     NoBucket { name: String },
     /// The newest state is damaged, but the one before is intact.
     #[error(
-        "{source}; the transaction before it ({}) is whole, at revision {}: `restore --use-previous-meta` restores \
-         that, and what was written later is lost",
+        "{source}; the transaction before it ({}) is intact, at revision {}: `restore --use-previous-meta` \
+         restores that state, and later writes are lost",
         previous.txid, previous.revision
     )]
     NewestMetaDamaged {
@@ -49,8 +50,8 @@ pub enum Error {
     },
     /// The structure is intact, but there is no checksum that covers the data.
     #[error(
-        "has no SHA-256 at its end, as a database that was copied out of a data directory; its tree is whole: \
-         `restore --skip-hash-check` restores it"
+        "has no SHA-256 at its end, like a database that was copied out of a data directory; its structure \
+         is intact: `restore --skip-hash-check` restores it"
     )]
     NoChecksum,
     /// The temporary file of the scan can't be read. This says nothing about the snapshot.

@@ -106,7 +106,7 @@ impl PageRunReader {
     fn read_inline(page: &[u8]) -> Result<LeafSummary, Fault> {
         let header = PageHeader::read(page).ok_or("holds an inline bucket without a page")?;
         if header.flags != LEAF_PAGE {
-            return Err("holds an inline bucket whose page is no leaf");
+            return Err("holds an inline bucket whose page isn't a leaf");
         }
         let header = PageHeader {
             id: 0,
@@ -206,7 +206,7 @@ impl PageRunReader {
             return Err("holds elements that overlap");
         }
         if element.key_len == 0 || element.key_len > MAX_KEY {
-            return Err("holds a key of a length that no key has");
+            return Err("holds a key of an invalid length");
         }
         self.element = element;
         std::mem::swap(&mut self.previous_key, &mut self.key);
@@ -258,7 +258,7 @@ impl PageRunReader {
             _ => {}
         }
         if is_value_needed && self.element.value_left > MAX_HELD_VALUE as u64 {
-            return Err("holds a bucket or a revision that is longer than any");
+            return Err("holds a bucket or a revision that is too long");
         }
         Ok(())
     }

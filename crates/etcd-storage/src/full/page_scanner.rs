@@ -191,7 +191,7 @@ impl PageScanner {
             let Some(run) = self.runs.pop_front() else { return };
             self.keep(
                 run.header(),
-                Err("begins a run among more of them than can be followed"),
+                Err("begins one of more overlapping page runs than the check can track"),
             );
         }
     }
@@ -201,7 +201,7 @@ impl PageScanner {
         self.encoded.clear();
         summary.encode(header.overflow, &mut self.encoded);
         if !self.summaries.put(header.id, &self.encoded) {
-            let fault = self.summaries.fault_code("holds more than can be followed");
+            let fault = self.summaries.fault_code("holds more than the check can track");
             self.encoded.clear();
             PageSummary::Damaged(fault).encode(header.overflow, &mut self.encoded);
             self.summaries.put(header.id, &self.encoded);
@@ -248,7 +248,7 @@ impl PageScanner {
             Ok(meta) => self.walk(meta, page_size),
             Err(_) if older.meta.is_ok() => Err(Error::Structure {
                 page: newest.page,
-                what: "is no valid meta page",
+                what: "isn't a valid meta page",
             }),
             Err(fault) => Err(fault.into()),
         };

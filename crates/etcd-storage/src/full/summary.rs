@@ -36,18 +36,16 @@ impl Warnings {
     pub fn text(&self) -> Option<String> {
         let freelist = self
             .freelist
-            .map(|what| format!("the list of free pages {what}; etcd makes it anew"));
+            .map(|what| format!("the list of free pages {what}; etcd rebuilds it"));
         let previous = self.previous.map(|previous| {
             format!(
-                "the newest transaction is lost; the one before it ({}) is whole, at revision {}",
+                "the newest transaction is lost; the one before it ({}) is intact, at revision {}",
                 previous.txid, previous.revision
             )
         });
         let checksum = self.checksum.map(|fault| match fault {
             ChecksumFault::Missing => "there is no SHA-256 to compare the data with".to_owned(),
-            ChecksumFault::Mismatch => {
-                "the SHA-256 isn't that of the data, of which some is altered".to_owned()
-            }
+            ChecksumFault::Mismatch => "the SHA-256 doesn't match, so some of the data is altered".to_owned(),
         });
         let all: Vec<_> = [freelist, previous, checksum].into_iter().flatten().collect();
         (!all.is_empty()).then(|| all.join("; "))

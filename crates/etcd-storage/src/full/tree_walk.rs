@@ -114,7 +114,7 @@ impl Walker<'_> {
         let needs_records = bucket.name == bucket::KEY;
         let mut visit = |page: u64, leaf: &LeafSummary| {
             if needs_records && !leaf.only_records {
-                let what = "is of bucket key, but holds something that is no record";
+                let what = "belongs to bucket key, but holds something that isn't a record";
                 return Err(damaged(page, what));
             }
             visit(leaf);
@@ -195,7 +195,7 @@ impl Walker<'_> {
             .get(page, &mut self.bytes)
             .map_err(Error::TemporaryFile)?;
         let summary = PageSummary::decode(&self.bytes).filter(|_| exists);
-        let (summary, overflow) = summary.ok_or_else(|| damaged(page, "is no page of a tree"))?;
+        let (summary, overflow) = summary.ok_or_else(|| damaged(page, "isn't a page of a tree"))?;
         if let PageSummary::Damaged(fault) = summary {
             return Err(damaged(page, self.summaries.fault_text(fault)));
         }

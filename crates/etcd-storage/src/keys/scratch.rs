@@ -87,8 +87,8 @@ impl<'a> Scratch<'a> {
             return Ok(());
         }
         let cause = format!(
-            "the uncompressed full snapshot and the selected keys need more than the {} MiB that can be spared there: \
-             free space, or in a pod raise its limit of ephemeral storage",
+            "the uncompressed full snapshot and the selected keys need more than the {} MiB that are \
+             available there: free up space, or raise the pod's ephemeral storage limit",
             self.room >> 20
         );
         Err(io::Error::new(io::ErrorKind::QuotaExceeded, cause))

@@ -134,7 +134,7 @@ fn never_follows_links_or_reads_pipes() {
             let verdict = full(dir.path(), NO_TIMEOUT);
             match &verdict {
                 Verdict::Unknown { .. } => {}
-                Verdict::Invalid { reason } if pipe && reason.contains("is no folder") => {}
+                Verdict::Invalid { reason } if pipe && reason.contains("isn't a folder") => {}
                 _ => panic!("{part}, {pipe}: {verdict:?}"),
             }
         }
@@ -274,7 +274,7 @@ fn finds_damage_to_the_database() {
     );
     assert!(reason(full(dir.path(), NO_TIMEOUT)).contains("page 3"));
     file.set_len(4 * 4096).unwrap();
-    assert!(reason(sanity(dir.path(), NO_TIMEOUT)).contains("cut"));
+    assert!(reason(sanity(dir.path(), NO_TIMEOUT)).contains("truncated"));
     file.set_len(0).unwrap();
     assert!(reason(sanity(dir.path(), NO_TIMEOUT)).contains("not a usable database"));
 }

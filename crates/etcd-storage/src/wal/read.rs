@@ -190,7 +190,7 @@ impl Reader {
                     return Ok(());
                 }
                 Frame::TooLong => return Err(damaged(at, "record is longer than any that etcd writes")),
-                Frame::Torn => return Err(damaged(at, "record reaches over the end of the file")),
+                Frame::Torn => return Err(damaged(at, "record extends past the end of the file")),
             };
             let record = Record::decode(&self.frame[..self.frame.len() - padding]);
             let checked = match record {
@@ -244,7 +244,7 @@ impl Reader {
         let data = record.data.as_deref().unwrap_or_default();
         if record.kind == record_type::CRC {
             if self.crc != 0 && record.crc != self.crc {
-                return Err("checksum does not go on from the file before");
+                return Err("checksum does not continue from the previous file");
             }
             self.crc = record.crc;
             return Ok(());

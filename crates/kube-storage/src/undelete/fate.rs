@@ -139,7 +139,7 @@ impl<'a> Planner<'a> {
         }
         let facts = self.facts(id)?;
         if facts.is_terminating() {
-            return Some("it was terminating already at that point".to_owned());
+            return Some("it was already terminating at that point".to_owned());
         }
         let is_missing = |owner: &Owner| {
             let is_owner = |other: &ObjectId| match self.outcome(other, generations) {
@@ -159,7 +159,7 @@ impl<'a> Planner<'a> {
         }
         facts.addresses().iter().find_map(|address| {
             let other = self.cluster.addresses.get(address).filter(|other| *other != id)?;
-            Some(format!("{other} has its {address} now"))
+            Some(format!("{other} now uses its {address}"))
         })
     }
 
@@ -188,7 +188,7 @@ impl<'a> Planner<'a> {
             }
         ) {
             return Some(format!(
-                "{id} comes back, but its reclaim policy has probably deleted its storage"
+                "{id} is restored, but its reclaim policy has probably deleted its storage"
             ));
         }
         let volume = volume_of(facts)?;
@@ -204,7 +204,7 @@ impl<'a> Planner<'a> {
                 format!("{id} is written a second after its owner, which may create an empty claim first: pause that controller if you can")
             }),
         };
-        Some(format!("{id} comes back without its data: {volume} {loss}"))
+        Some(format!("{id} is restored without its data: {volume} {loss}"))
     }
 
     fn has_grandparent(&self, id: &ObjectId) -> bool {

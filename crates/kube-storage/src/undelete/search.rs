@@ -239,7 +239,8 @@ impl Cutoffs {
             .collect();
         let before = earlier.iter().map(|(_, deletion)| deletion.began - 1).min().map(|revision| {
             format!(
-                "objects that were deleted shortly before their namespace or definition, and stay deleted: {}. The point rev:{revision} has them",
+                "objects that were deleted shortly before their namespace or definition, and stay deleted: \
+                 {}. To restore them too, use the point rev:{revision}",
                 earlier.len()
             )
         });

@@ -250,13 +250,13 @@ fn what_cannot_come_back_as_it_was_is_named() {
     let plan = plan("-n shop", &stored, &live, false).unwrap();
     assert_eq!(order(&plan), "web data");
     let expected = [
-        "PersistentVolumeClaim shop/data comes back without its data: PersistentVolume pv-1 was deleted",
+        "PersistentVolumeClaim shop/data is restored without its data: PersistentVolume pv-1 was deleted",
         "ConfigMap shop/child is left out: its owner Deployment web is missing",
         "ConfigMap shop/grandchild is left out: its owner ConfigMap child is missing",
         "Deployment shop/web has been created again, and is left alone",
         "dbs.example.com shop/db is left out: its CustomResourceDefinition is missing",
-        "Service shop/a is left out: Service other/c has its address 10.0.0.1 now",
-        "Service shop/b is left out: Service other/c has its node port 30002 now",
+        "Service shop/a is left out: Service other/c now uses its address 10.0.0.1",
+        "Service shop/b is left out: Service other/c now uses its node port 30002",
     ];
     assert_eq!(plan.problems.len(), expected.len(), "{:?}", plan.problems);
     for (problem, expected) in plan.problems.iter().zip(expected) {

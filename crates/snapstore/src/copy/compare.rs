@@ -73,8 +73,10 @@ pub(super) enum Difference {
 impl Difference {
     pub(super) fn error(self, snapshot: &StoredSnapshot, target: &SnapshotStore) -> Error {
         let found = match self {
-            Self::Size { source, target } => format!("{target} bytes under this name, the source {source}"),
-            Self::Content => "other bytes under this name".to_owned(),
+            Self::Size { source, target } => {
+                format!("{target} bytes under this name, but the source has {source}")
+            }
+            Self::Content => "different content under this name".to_owned(),
             Self::Manifest => "a damaged or different manifest for it".to_owned(),
             Self::MissingManifest => "no manifest for it".to_owned(),
         };

@@ -13,7 +13,7 @@ use crate::{
     snapshot_store::SnapshotStore,
 };
 
-const REMOVE: &str = "take the target's own backups out of use if no Etcd needs them";
+const REMOVE: &str = "move the target's existing backups away if no Etcd needs them";
 
 /// The source or the target of a copy, with its complete listing.
 #[derive(Clone, Copy)]
@@ -47,7 +47,8 @@ fn nothing_to_copy(source: Side<'_>) -> Error {
     let is_base = |stored: &&StoredSnapshot| stored.name.kind == SnapshotKind::Full && stored.is_usable();
     let detail = match source.listing.snapshots.iter().rfind(is_base) {
         Some(full) => format!(
-            "the limits of age and number leave out even the newest full snapshot, {} of {}; raise them, or take a full snapshot",
+            "the limits on the age and number of backups leave out even the newest full snapshot, {} of {}; \
+             raise them, or take a full snapshot",
             full.name, full.name.created_on
         ),
         None if source.listing.is_empty() => "the source is empty; check its container and prefix".to_owned(),
@@ -92,7 +93,7 @@ fn check_not_excluded(target: Side<'_>, newest: &Chain<'_>) -> Result<()> {
         Some(copy) => Err(conflict(
             target,
             &copy.name,
-            "is excluded from restores there; remove its x-etcd-snapshot-exclude",
+            "is excluded from restores there; remove its x-etcd-snapshot-exclude tag or metadata",
         )),
         None => Ok(()),
     }
@@ -159,7 +160,9 @@ async fn check_no_later_cluster(source: Side<'_>, target: Side<'_>, selection: &
             own.cluster_id == other.cluster_id || (own.etcd_uid.is_some() && own.etcd_uid == other.etcd_uid)
         };
         if other.owner_since >= Some(since) && !selected.iter().any(is_related) {
-            let cause = format!("is of another Etcd, whose backups the copy would stop; {REMOVE}");
+            let cause = format!(
+                "belongs to another Etcd, which would stop taking backups because of the copy; {REMOVE}"
+            );
             return Err(conflict(target, &stored.name, &cause));
         }
     }

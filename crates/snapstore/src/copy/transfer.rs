@@ -369,7 +369,7 @@ impl Transfer<'_> {
         ) {
             return Err(error);
         }
-        warn!(name = %snapshot.name, %error, "not copied, nor is what follows in its chain");
+        warn!(name = %snapshot.name, %error, "failed to copy a snapshot, skipping the rest of its chain");
         (self.observer)(CopyEvent::Failed(&snapshot.name, &error));
         self.summary.failed.push((snapshot.name.clone(), error));
         Ok(())

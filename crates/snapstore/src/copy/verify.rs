@@ -55,7 +55,7 @@ pub(super) fn verify_snapshot(
         }
         // The verification has ended before the stream.
         verification.finish().await?;
-        Err(invalid("there is more after its end"))
+        Err(invalid("there is data after the end of the snapshot"))
     })
 }
 
@@ -77,7 +77,7 @@ fn verify_stored(decoder: &ContentDecoder, mut stored: impl Read + Send) -> io::
         return verified;
     }
     if decoder.encrypted_with.is_none() {
-        warn!(%name, "copying an encrypted snapshot unchecked: there is neither its key nor a manifest");
+        warn!(%name, "copying an encrypted snapshot unchecked: neither its decryption key nor a manifest is available");
     }
     io::copy(&mut stored, &mut io::sink()).map(drop)
 }

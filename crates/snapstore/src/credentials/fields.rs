@@ -75,7 +75,7 @@ impl CredentialFields {
     }
 
     fn text(&self, name: &str) -> Result<String> {
-        saved_text::decode(self.bytes(name)).map_err(|error| self.error(name, format!("is no text: {error}")))
+        saved_text::decode(self.bytes(name)).map_err(|error| self.error(name, format!("isn't text: {error}")))
     }
 
     /// A value of one line, unless it is empty. Words like `null` are taken literally.
@@ -106,7 +106,10 @@ impl CredentialFields {
                 [] => self.error(name, "is missing"),
                 found => self.error(
                     name,
-                    format!("is missing, and those found are {:.300}", found.join(", ")),
+                    format!(
+                        "is missing; the fields that are set are {:.300}",
+                        found.join(", ")
+                    ),
                 ),
             }
         };

@@ -104,12 +104,12 @@ fn read_file(file: &Path) -> io::Result<Vec<Key>> {
         let what = if line.starts_with("age1") {
             "a public key, which can't decrypt"
         } else {
-            "no secret key of age"
+            "not an age secret key"
         };
         keys.push(Key::parse(file, line).ok_or_else(|| wrong(&format!("line {number} is {what}")))?);
     }
     if keys.is_empty() {
-        return Err(wrong("it has no key"));
+        return Err(wrong("the file contains no key"));
     }
     Ok(keys)
 }

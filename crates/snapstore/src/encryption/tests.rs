@@ -95,7 +95,7 @@ fn key_files_are_read_as_people_save_them() {
 async fn nothing_is_stored_without_a_good_key() {
     let (fixture, key) = (Fixture::new(), new_key());
     for (content, text) in [
-        ("# empty", "has no key"),
+        ("# empty", "contains no key"),
         ("age1abc", "a public key"),
         (&key[..50], "line 1"),
     ] {

@@ -185,8 +185,8 @@ fn with_file(
         Error::new(ErrorKind::CredentialsUnavailable, action, detail)
     };
     let json = saved_text::read(file).map_err(|e| failed(e.to_string()))?;
-    let credentials: Credentials =
-        serde_json::from_str(&json).map_err(|_| failed("no JSON object with a type".to_owned()))?;
+    let credentials: Credentials = serde_json::from_str(&json)
+        .map_err(|_| failed("not a JSON object with the field `type`".to_owned()))?;
     match credentials.r#type.as_str() {
         "external_account" => {
             let account = ExternalAccount::read(json.as_bytes(), file, http)?;

@@ -66,7 +66,7 @@ impl ExternalAccount {
     pub(super) fn read(json: &[u8], path: &Path, http: HttpClient) -> Result<Self> {
         let mut configuration: Configuration = serde_json::from_slice(json).map_err(|e| {
             failed(format!(
-                "{}, line {}: not a supported form",
+                "{}, line {}: not a supported format",
                 path.display(),
                 e.line()
             ))
@@ -80,7 +80,7 @@ impl ExternalAccount {
             let is_google = uri.host().is_some_and(|host| host.ends_with(".googleapis.com"));
             if uri.scheme_str() != Some("https") || !is_google {
                 return Err(failed(format!(
-                    "{}: {address} is no address of Google",
+                    "{}: {address} isn't an https URL under googleapis.com",
                     path.display()
                 )));
             }
@@ -110,9 +110,12 @@ impl ExternalAccount {
                 let token = json
                     .get(subject_token_field_name)
                     .and_then(|token| token.as_str());
-                token
-                    .map(str::to_owned)
-                    .ok_or_else(|| failed(format!("{}: no such field", file.display())))
+                token.map(str::to_owned).ok_or_else(|| {
+                    failed(format!(
+                        "{}: the field that subject_token_field_name names is missing",
+                        file.display()
+                    ))
+                })
             }
         }
     }
@@ -175,7 +178,7 @@ impl ExternalAccount {
         token: Option<&str>,
         body: String,
     ) -> Result<T> {
-        const ACTION: &str = "get a token of Google";
+        const ACTION: &str = "get a token from Google";
         let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, content_type)]);
         headers.extend(token.and_then(bearer).map(|value| (header::AUTHORIZATION, value)));
         let request = Request {
@@ -233,5 +236,9 @@ pub(super) fn bearer(token: &str) -> Option<HeaderValue> {
 }
 
 fn failed(detail: String) -> Error {
-    Error::new(ErrorKind::CredentialsUnavailable, "get a token of Google", detail)
+    Error::new(
+        ErrorKind::CredentialsUnavailable,
+        "get a token from Google",
+        detail,
+    )
 }

@@ -105,9 +105,11 @@ impl Client {
         let body = resource.to_string().into();
         let response = self.create(upload, "resumable", "application/json", body).await?;
         let url = text(response.headers(), header::LOCATION.as_str());
-        let url = url.ok_or_else(|| upload.error(ErrorKind::BadResponse, "the store gave no session"))?;
+        let url =
+            url.ok_or_else(|| upload.error(ErrorKind::BadResponse, "the store returned no upload session"))?;
         if !self.is_trusted(url) {
-            let detail = "the store wants the content and the token at another host, which don't go there";
+            let detail = "the upload session is at another host, and the content and the token aren't sent to other \
+                 hosts";
             return Err(upload.error(ErrorKind::InvalidConfig, detail));
         }
         Ok(url.to_owned())
@@ -168,7 +170,7 @@ impl Session<'_> {
                 complete @ SessionState::Complete(_) => return Ok(complete),
             }
         }
-        let detail = "the store takes no more of the content";
+        let detail = "the store stopped accepting the upload";
         Err(self.upload.error(ErrorKind::Unavailable, detail))
     }
 
@@ -214,7 +216,7 @@ impl Session<'_> {
         };
         let deleted = self.client.send(request, &self.upload.action).await;
         let state = deleted.map_or("could not be deleted", |_| "was deleted");
-        let detail = format!("the store has other content than was sent; it {state}");
+        let detail = format!("the stored content differs from what was sent; it {state}");
         Err(self.upload.error(ErrorKind::Corrupt, detail))
     }
 }

@@ -38,9 +38,9 @@ pub(crate) enum Signer {
 pub(crate) enum Malformed {
     #[error("can't be read")]
     Envelope,
-    #[error("has another type")]
+    #[error("has an unexpected type")]
     Type,
-    #[error("can't be understood")]
+    #[error("can't be parsed")]
     Payload,
 }
 

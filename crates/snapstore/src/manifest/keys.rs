@@ -38,7 +38,7 @@ impl FromStr for SignaturePolicy {
             "Ignore" => Self::Ignore,
             _ => {
                 return Err(invalid(format!(
-                    "signatures {text:?} is none of Required, IfPresent and Ignore"
+                    "unknown signature policy {text:?}: expected Required, IfPresent or Ignore"
                 )));
             }
         })
@@ -55,7 +55,7 @@ impl SignaturePolicy {
             }
             (_, Attestation::Invalid(reason)) => Err(reason),
             (_, Attestation::UnknownKey { key, .. }) => Err(format!(
-                "it is signed with key {key:?}, which isn't among the signing keys: add it to them"
+                "it is signed with key {key:?}, which isn't among the signing keys: add that key"
             )),
             (Self::Required, Attestation::Absent | Attestation::Unsigned(_)) => {
                 Err("it isn't signed, and signatures are required".to_owned())
@@ -214,7 +214,7 @@ impl Keyring {
             }
         }
         if keys.is_empty() && self.signatures != SignaturePolicy::Ignore {
-            return Err(unreadable(io::Error::other("there is none")));
+            return Err(unreadable(io::Error::other("the folder contains no key")));
         }
         keys.sort_by(|a, b| a.id.cmp(&b.id));
         Ok(keys)
@@ -224,7 +224,7 @@ impl Keyring {
 fn read(path: &Path, id: String) -> io::Result<Key> {
     let Some(content) = SigningKey::new(&fs::read(path)?) else {
         return Err(io::Error::other(format!(
-            "key {id:?} has less than {} bytes: make one with `openssl rand -base64 32`",
+            "key {id:?} is shorter than {} bytes: generate one with `openssl rand -base64 32`",
             SigningKey::MIN_SIZE
         )));
     };

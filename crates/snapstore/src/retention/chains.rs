@@ -91,8 +91,8 @@ impl Planner<'_> {
                 })
         };
 
-        // The order matters: the window may end at the oldest full snapshot that the policy keeps, and the evidence
-        // that is needed depends on all full snapshots that stay.
+        // The order matters: the retention window may end at the oldest full snapshot that the policy keeps, and the
+        // evidence that is needed depends on all full snapshots that stay.
         self.keep_by_policy(&mut candidates);
         self.keep_window(&mut candidates);
         for candidate in &mut candidates {
@@ -146,7 +146,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Keeps each chain that a point-in-time recovery within the window may need.
+    /// Keeps each chain that a point-in-time recovery within the retention window may need.
     ///
     /// A chain is needed for all times until the next full snapshot was taken, even if the cluster was idle and the
     /// last delta is much older. So it expires one window after that full snapshot or its last delta, whichever is

@@ -24,7 +24,7 @@ pub struct Policy {
     pub fulls: KeepFulls,
     /// The limit of [`KeepFulls::LimitBased`].
     pub max_backups: Option<u32>,
-    /// The window for point-in-time recovery: how far back any second can be restored.
+    /// The retention window: how far back any second can be restored.
     pub delta_retention: Option<Duration>,
 }
 
@@ -64,8 +64,8 @@ impl Policy {
         }
     }
 
-    /// Whether the window ends at the oldest full snapshot within the limit. That is so if the user has set the limit
-    /// but not the window: the default window must not keep more than the user has asked for.
+    /// Whether the retention window ends at the oldest full snapshot within the limit. That is so if the user has set
+    /// the limit but not the window: the default window must not keep more than the user has asked for.
     pub(super) fn limit_cuts_window(&self) -> bool {
         self.fulls == KeepFulls::LimitBased && self.max_backups.is_some() && self.delta_retention.is_none()
     }

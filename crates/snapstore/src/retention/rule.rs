@@ -45,10 +45,12 @@ impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NewestChain => "needed to restore the newest verified state, or newer than it",
-            Self::NoVerifiedChain => "no chain is verified to be restorable, so that nothing is deleted",
+            Self::NoVerifiedChain => "no chain is verified to be restorable, so nothing is deleted",
             Self::RetentionOff => "retention is turned off",
-            Self::EarlierHistory => "abandoned by a rewind or a restore; stays for a week of newer backups",
-            Self::OtherEtcd => "of another Etcd, or of a cluster that this one hasn't replaced",
+            Self::EarlierHistory => {
+                "abandoned by a rewind or a restore; kept until there is a week of newer backups"
+            }
+            Self::OtherEtcd => "belongs to another Etcd, or to a cluster that this one hasn't replaced",
             Self::UnknownCluster => "no manifest names its cluster, which may still use it",
             Self::ReachesFurthest => "no scheduled full snapshot has taken its place yet",
             Self::ExplainsFewerKeys => "shows that keys of an older full snapshot were deleted, not lost",
@@ -57,9 +59,9 @@ impl fmt::Display for Rule {
             Self::LastOfDay => "last full snapshot of its day, in the last 7 days",
             Self::LastOfWeek => "last full snapshot of its week, in the last 5 weeks",
             Self::WithinLimit => "within the number of full snapshots to keep",
-            Self::WithinDeltaRetention => "needed to restore any time within the delta retention",
-            Self::NeededByLater => "a later delta that stays needs it",
-            Self::DeltasUnlisted => "stays until the deltas of its chain are listed",
+            Self::WithinDeltaRetention => "needed to restore any time within the retention window",
+            Self::NeededByLater => "needed by a later delta that is kept",
+            Self::DeltasUnlisted => "kept until the deltas of its chain are listed",
             Self::AfterUnknownFull => "may follow a full snapshot whose name is not understood",
             Self::UploadInProgress => "may belong to an upload in progress",
             Self::NotUnderstood => "not a known snapshot name",
@@ -68,7 +70,7 @@ impl fmt::Display for Rule {
             Self::NewerInSameWeek => "there is a newer full snapshot of the same week",
             Self::OlderThanFiveWeeks => "full snapshot older than 5 weeks",
             Self::OverLimit => "beyond the number of full snapshots to keep",
-            Self::DeltaRetentionOver => "delta of an older chain, past the delta retention",
+            Self::DeltaRetentionOver => "delta of an older chain, outside the retention window",
             Self::NoFullBefore => "delta without a full snapshot before it",
             Self::Unusable => "excluded or empty, and superseded",
             Self::Leftover => "left by an upload that never finished",

@@ -8,8 +8,9 @@
 //!
 //! # Example
 //!
-//! A window of 60 days is shortened to one. The first plan keeps 1,416 chains as [`Rule::DeltasUnlisted`]. A listing of them all
-//! exceeds its limit, and so does one of half as many. The next one fits, and the chains are deleted in batches of that size.
+//! A retention window of 60 days is shortened to one. The first plan keeps 1,416 chains as [`Rule::DeltasUnlisted`].
+//! A listing of them all exceeds its limit, and so does one of half as many. The next one fits, and the chains are
+//! deleted in batches of that size.
 
 use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;

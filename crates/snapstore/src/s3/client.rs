@@ -212,7 +212,7 @@ impl Address {
         let endpoint = endpoint.as_str();
         let (scheme, host) = endpoint
             .split_once("://")
-            .ok_or_else(|| invalid("the endpoint is no http or https URL"))?;
+            .ok_or_else(|| invalid("the endpoint isn't an http or https URL"))?;
         let name = host.split('/').next().unwrap_or_default();
         let name = name.rsplit_once(':').map_or(name, |(name, _)| name);
         // The wildcard in the server's certificate doesn't match a bucket with a dot, and an IP address has

@@ -198,7 +198,8 @@ impl Settings {
             encryption: match encryption(fields) {
                 Ok(Encryption::None) => Encryption::None,
                 _ => Encryption::Impossible(
-                    "provider OSS takes no sseCustomerKey or sseKmsKeyID: let the bucket encrypt instead",
+                    "provider OSS doesn't support sseCustomerKey or sseKmsKeyID: let the bucket encrypt \
+                     instead",
                 ),
             },
             region: oss_region(&endpoint),
@@ -306,10 +307,10 @@ fn encryption(fields: &CredentialFields) -> Result<Encryption> {
         return Ok(kms_key.map_or(Encryption::None, Encryption::Kms));
     };
     if algorithm.is_some_and(|algorithm| !algorithm.eq_ignore_ascii_case("AES256")) {
-        warn!("sseCustomerAlgorithm has no effect: S3 has only AES256");
+        warn!("sseCustomerAlgorithm has no effect: S3 supports only AES256");
     }
     if kms_key.is_some() {
-        warn!("sseKmsKeyID has no effect beside sseCustomerKey");
+        warn!("sseKmsKeyID has no effect, because sseCustomerKey is set");
     }
     Ok(Encryption::CustomerKey(BASE64_STANDARD.encode(key)))
 }
@@ -323,7 +324,7 @@ fn customer_key(fields: &CredentialFields) -> Result<Option<[u8; 32]>> {
     {
         return Ok(Some(*key));
     }
-    let invalid = || fields.invalid(name, "is not 32 bytes, neither as such nor in base64");
+    let invalid = || fields.invalid(name, "is not 32 bytes, neither raw nor in base64");
     let Some(text) = fields.line(name).map_err(|_| invalid())? else {
         return Ok(None);
     };

@@ -61,7 +61,7 @@ impl UploadClient for Client {
             info!(
                 sha256 = accepted.sha256,
                 conditional = accepted.conditional,
-                "the store lacks a feature of uploads, continuing without it"
+                "the store doesn't support an upload feature, continuing without it"
             );
             *self.features() = accepted;
         }

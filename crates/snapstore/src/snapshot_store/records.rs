@@ -24,7 +24,7 @@ impl SnapshotStore {
     /// Stores a record, signed if there is a key. It is no error if the store has the same one.
     pub async fn put_record(&self, record: &Record) -> Result<()> {
         let envelope = Envelope::seal(PAYLOAD_TYPE, record, self.keyring.keys()?.last());
-        let action = || format!("describe timeline {}", record.id);
+        let action = || format!("create the record of timeline {}", record.id);
         let envelope = envelope.map_err(|error| Error::new(ErrorKind::Other, action(), error.to_string()))?;
         self.put_sealed_record(&record.id, envelope.into()).await
     }

@@ -21,7 +21,7 @@ use crate::{
 
 pub(super) const VARIABLE: &str = "OPENSTACK_APPLICATION_CREDENTIALS";
 
-const ACTION: &str = "get a token of Keystone";
+const ACTION: &str = "get a token from Keystone";
 
 /// A token is replaced so long before it expires.
 const EXPIRY_MARGIN: SignedDuration = SignedDuration::from_mins(5);

@@ -7,10 +7,10 @@ use jiff::Timestamp;
 use super::Timeline;
 use crate::{key_loss::is_key_loss, name::SnapshotName};
 
-/// A refusal lists so many timelines at most, because it must fit into a condition.
+/// The most timelines that a refusal lists, because it must fit into a condition.
 const MAX_CHOICES: usize = 5;
 
-/// A place in the history of a store.
+/// A point in a store's backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Point {
     Oldest,
@@ -54,10 +54,11 @@ pub enum Doubt {
     Unknown(String),
     #[error("the store has several timelines, and none has replaced the others")]
     Several,
-    #[error("revision {0} may mean another state in each timeline")]
+    #[error("revision {0} may be a different state in each timeline")]
     Revision(i64),
     #[error(
-        "etcd was restored at some moment between two snapshots, so it isn't known which timeline it had at {0}"
+        "etcd was restored at some moment between two snapshots, so it isn't known which timeline was \
+         current at {0}"
     )]
     Time(Timestamp),
     #[error("several timelines may have served at {0}")]
@@ -72,7 +73,7 @@ impl fmt::Display for Undecided {
         if self.choices.is_empty() {
             return Ok(());
         }
-        f.write_str(". Pick one with --timeline, or name a snapshot of it as the point")?;
+        f.write_str(". Pick one with --timeline, or name one of its snapshots as the point")?;
         let choices: Vec<_> = self
             .choices
             .iter()
@@ -189,7 +190,7 @@ impl Wanted<'_> {
         is_own && timeline.has_snapshots()
     }
 
-    /// The timelines that a reader without one of its own may mean.
+    /// The candidates for a reader that has no timeline of its own.
     fn candidates(self, all: &[Timeline]) -> Vec<&Timeline> {
         let counts = |timeline: &&Timeline| {
             timeline.has_snapshots() || (!self.accepts_abandoned && has_abandoned_writes(timeline, all))
@@ -240,7 +241,7 @@ fn before_forks<'a>(history: &[&'a Timeline], present: &'a Timeline, revision: i
         let (id, _) = child.fork().filter(|(_, fork)| revision <= *fork)?;
         history.iter().copied().find(|timeline| timeline.id == id)
     };
-    // The limit ends a circle of damaged records.
+    // The limit ends the loop if damaged records form a cycle.
     let ancestor = iter::successors(Some(present), parent).take(history.len()).last();
     let is_later = |timeline: &Timeline| ancestor.is_some_and(|ancestor| timeline.replaces(ancestor));
     history
@@ -252,7 +253,7 @@ fn before_forks<'a>(history: &[&'a Timeline], present: &'a Timeline, revision: i
 
 /// Those of the `timelines` that a restore of the newest state could mean.
 fn current<'a>(timelines: &[&'a Timeline]) -> Vec<&'a Timeline> {
-    // A member that has lost its data founds an empty cluster, while the others go on.
+    // A member that has lost its data forms an empty cluster, while the others keep running.
     let is_stray = |timeline: &Timeline| {
         timelines.iter().any(|other| {
             let keys = other.keys().zip(timeline.keys());

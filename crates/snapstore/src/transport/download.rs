@@ -79,7 +79,7 @@ pub(crate) fn exact_length(
             .map_err(failed)?;
         let total = monitor.total();
         if total > length || (next.is_none() && total < length) {
-            let detail = format!("{total} bytes came where {length} were listed");
+            let detail = format!("received {total} bytes, but expected {length} according to the listing");
             return Err(Error::new(ErrorKind::Corrupt, &action, detail));
         }
         Ok(next.map(|bytes| (bytes, (content, monitor, action))))

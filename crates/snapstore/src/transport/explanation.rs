@@ -108,11 +108,12 @@ fn clock(
         return None;
     }
     let hint = if skew.is_zero() {
-        "this machine's clock and the store's differ too much: set it by NTP".to_owned()
+        "this machine's clock and the store's differ too much: synchronize this machine's clock with NTP"
+            .to_owned()
     } else {
         let side = if skew.is_positive() { "behind" } else { "ahead of" };
         format!(
-            "this machine's clock is {:#} {side} the store's: set it by NTP",
+            "this machine's clock is {:#} {side} the store's: synchronize this machine's clock with NTP",
             skew.abs()
         )
     };
@@ -148,7 +149,7 @@ fn redirect(
         (None, None) => "most often the endpoint is wrong".to_owned(),
     };
     let hint = format!(
-        "the store redirects{to}, which isn't followed, for credentials are for no other host: {cause}"
+        "the store redirects{to}, which isn't followed, so that credentials reach no other host: {cause}"
     );
     Some(Explanation::of(ErrorKind::InvalidConfig, hint))
 }
@@ -172,8 +173,8 @@ fn empty_response(
     let is_empty = status == StatusCode::BAD_REQUEST && document.code.is_empty();
     is_empty.then(|| {
         format!(
-            "an error without a reason: most often the region (now {region}), a session token or the encryption \
-             key is wrong"
+            "the store gave no reason: most often the region (now {region}), a session token or the \
+             encryption key is wrong"
         )
     })
 }
@@ -192,7 +193,7 @@ fn wrong_region(
     };
     let region = [in_header, &document.region].into_iter().find(is_name)?;
     (region != configured)
-        .then(|| format!("the bucket lies in region {region}, and {configured} is configured: set `region`"))
+        .then(|| format!("the bucket is in region {region}, but {configured} is configured: set `region`"))
 }
 
 /// These codes say that the store doesn't know the caller, so no permission would help.
@@ -231,8 +232,8 @@ fn checksums(request: &RequestContext<'_>, status: StatusCode, document: &ErrorD
         _ => false,
     };
     (request.has_checksum && may_be).then(|| {
-        "if this store doesn't support SHA-256 checksums, set `requestChecksumCalculation` to `when_required`: \
-         content is sent with its MD5 then"
+        "if this store doesn't support SHA-256 checksums, set `requestChecksumCalculation` to \
+         `when_required`: uploads then use MD5 instead"
             .to_owned()
     })
 }

@@ -137,7 +137,7 @@ async fn until_too_slow(limit: MinimumRate, length: u64, sent: &AtomicU64) -> To
         measurements += 1;
         let total = sent.load(Ordering::Relaxed);
         if measurements == MEASUREMENTS / 2 && total - before_window < limit.bytes / 2 && total < length {
-            warn!(sent = total, length, "the store takes content slowly");
+            warn!(sent = total, length, "the upload to the store is slow");
         }
         if measurements == MEASUREMENTS {
             if total - before_window < limit.bytes && total < length {

@@ -295,7 +295,11 @@ async fn reports_other_objects_of_the_same_size() {
         (failed[0].0.last_revision, failed[0].1.kind()),
         (120, ErrorKind::AlreadyExists)
     );
-    assert!(failed[0].1.to_string().contains("other bytes"), "{}", failed[0].1);
+    assert!(
+        failed[0].1.to_string().contains("different content"),
+        "{}",
+        failed[0].1
+    );
     assert_eq!(order, [130, 140, 150, 100, 110]);
     let options = CopyOptions {
         comparison: Comparison::ManifestOrSize,

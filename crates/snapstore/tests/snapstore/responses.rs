@@ -146,7 +146,7 @@ fn error_responses() -> Vec<ErrorResponse> {
             &[("x-amz-bucket-region", "eu-west-1")],
             String::new(),
             ErrorKind::InvalidConfig,
-            "lies in region eu-west-1, and us-east-1 is configured",
+            "is in region eu-west-1, but us-east-1 is configured",
         ),
         (
             301,
@@ -160,7 +160,7 @@ fn error_responses() -> Vec<ErrorResponse> {
             &[("x-amz-bucket-region", "eu-west-1")],
             String::new(),
             ErrorKind::InvalidConfig,
-            "lies in region eu-west-1",
+            "is in region eu-west-1",
         ),
     ]
 }

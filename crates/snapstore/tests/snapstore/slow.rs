@@ -88,7 +88,7 @@ async fn reads_below_the_minimum_rate_fail() {
             "{provider}: {error}"
         );
         assert!(
-            error.is_retryable() && error.to_string().contains("of 5000: given up"),
+            error.is_retryable() && error.to_string().contains("of 5000 in total"),
             "{error}"
         );
         assert!(
