@@ -62,7 +62,7 @@ pub(crate) struct Catalog {
     records: Vec<StoredRecord>,
     /// The outcome of [`Catalog::select`], once it has completed.
     selection: Option<Result<(), Undecided>>,
-    /// The full snapshot that a consent names. If set, no chain may begin with another one.
+    /// The full snapshot that a task's `consent` names. If set, no chain may begin with another one.
     pinned_full: Option<String>,
 }
 
@@ -107,7 +107,7 @@ impl Catalog {
         let parsed = listing.snapshots.into_iter().filter(|stored| !stored.excluded);
         let parsed = parsed.map(|stored| {
             let size = stored.object.size;
-            let too_small = format!("{size} bytes are too few to hold data and its SHA-256");
+            let too_small = format!("too short to hold data and its SHA-256 (size: {size})");
             ListedSnapshot {
                 name: stored.name.to_string(),
                 unusable: (!stored.is_usable()).then_some(too_small),

@@ -4,7 +4,8 @@
 //! Results go to standard output, as a table or as one JSON document; progress, warnings and errors go to
 //! standard error. For exit codes see [`Exit`].
 //!
-//! The steward extends `snapshot`, `keys` and `objects` by work on a running etcd, and uses the same flags, errors and output for it.
+//! The steward extends `snapshot`, `keys` and `objects` with features that need a running etcd. Those share the
+//! flags, errors and output of this module.
 
 mod compact;
 mod copy;
@@ -52,29 +53,30 @@ pub use self::{
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List the snapshots of a store.
+    /// List the timelines and snapshots in a backup store.
     List(list::Args),
-    /// Check hash, structure and continuity of snapshots.
+    /// Check that snapshots are intact and have no gaps, and that the newest state can be restored.
     Verify(verify::Args),
-    /// Restore the newest chain into a temporary folder, start etcd on it, and print the hash of its keys.
+    /// Test the backups: restore the newest state to a temporary folder, start etcd there, and print a hash of the
+    /// keys.
     Prove(prove::Args),
     /// Restore backups into a new data directory, without a running etcd.
     Restore(Box<restore::Args>),
-    /// Compact the newest chain into one new full snapshot.
+    /// Combine the newest full snapshot and its delta snapshots into one new full snapshot.
     Compact(compact::Args),
     /// Copy backups from one store to another.
     Copy(Box<copy::Args>),
-    /// Show for every object of a store whether retention keeps it, by which rule and until when.
+    /// Show which objects in a store the retention policy keeps, why, and until when.
     Explain(explain::Args),
-    /// Delete old backups of an Etcd whose members don't run.
+    /// Delete old backups while no steward is running to do so.
     Prune(prune::Args),
-    /// Try a store and its keys: list it, and write, read and delete a small object.
+    /// Test access to a store: list its objects, then write, read and delete a small test object.
     Probe(probe::Args),
     #[command(skip)]
     Keys(Box<keys::Verb>),
     #[command(skip)]
     Objects(Box<objects::Verb>),
-    /// Print the records of a database.
+    /// Print the key revisions in an etcd database, one per line.
     Dump(dump::Args),
     #[command(skip)]
     Snapshot(Box<snapshot::Args>),

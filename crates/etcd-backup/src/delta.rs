@@ -80,7 +80,7 @@ pub(crate) async fn net_new_keys(store: &Arc<SnapshotStore>, parts: &[DeltaPart<
             None => Err(Error::new(
                 ErrorKind::Other,
                 format!("read {}", part.delta.name),
-                "the reader broke off",
+                "the reader stopped unexpectedly",
             )),
         },
     });

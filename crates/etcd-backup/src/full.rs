@@ -48,9 +48,9 @@ pub enum FullError {
 /// The newest snapshot in the store ends beyond the cluster's revision.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
-    "the newest snapshot in the store ends at revision {stored}, the cluster is at {cluster}: the store holds backups of \
-     another history. Move them away (in a versioned S3 bucket, delete all their versions), or give this Etcd \
-     another spec.backup.store.prefix"
+    "the newest snapshot in the store ends at revision {stored}, but the cluster is only at {cluster}: the \
+     backups belong to another cluster, or to an earlier timeline of this one. Move them away (in a \
+     versioned S3 bucket, delete all their versions), or give this Etcd another spec.backup.store.prefix"
 )]
 pub struct StoreAhead {
     /// Last revision in the store.

@@ -220,7 +220,7 @@ impl KeyCountReader {
                 let net = match net {
                     Ok(net) => net,
                     Err(error) if error.kind() == ErrorKind::Corrupt => {
-                        warn!(name = %part.delta.name, error = error_chain(&error), "a damaged delta can't explain a loss of keys");
+                        warn!(name = %part.delta.name, error = error_chain(&error), "ignoring a damaged delta snapshot in the check for lost keys");
                         0
                     }
                     Err(error) => return Err(error),

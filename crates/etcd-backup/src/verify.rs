@@ -115,7 +115,7 @@ impl Verification {
     /// The verdict on the next snapshot.
     pub(crate) async fn next(&mut self) -> Verdict {
         self.0.recv().await.unwrap_or_else(|| Verdict::Unknown {
-            reason: "the check broke off".to_owned(),
+            reason: "the check stopped unexpectedly".to_owned(),
             cause: None,
         })
     }

@@ -36,25 +36,26 @@ impl fmt::Display for PassedOver {
             Self::Unknown { keys, count } => {
                 write!(
                     f,
-                    "not named like a snapshot, and not used: {:.600}",
+                    "ignored objects that aren't named like snapshots: {:.600}",
                     keys.join(", ")
                 )?;
                 if *count > keys.len() {
                     write!(f, " and {} more", count - keys.len())?;
                 }
                 f.write_str(
-                    ". To restore a file of `etcdctl snapshot save`, move it out of that folder, and name it in \
-                     spec.restoreFrom.file of a new Etcd, or in `etcd-steward restore --db`",
+                    ". To restore a file written by `etcdctl snapshot save`, move it out of the backup \
+                     folder, and name it in spec.restoreFrom.file of a new Etcd, or in `etcd-steward \
+                     restore --db`",
                 )
             }
             Self::Excluded(name) => write!(
                 f,
-                "{name} is excluded: to use it, remove its x-etcd-snapshot-exclude"
+                "{name} is excluded: to use it, remove its x-etcd-snapshot-exclude tag or metadata"
             ),
             Self::OtherCluster(name) => write!(
                 f,
-                "{name} isn't known to be of this cluster, and isn't used: to restore it, name it as the snapshot of a \
-                 rewind, of spec.restoreFrom.point or of --snapshot"
+                "{name} isn't known to belong to this cluster, and isn't used: to restore it, name it in a \
+                 rewind, in spec.restoreFrom.point or in --snapshot"
             ),
         }
     }

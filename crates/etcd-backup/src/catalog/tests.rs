@@ -141,7 +141,7 @@ struct ExpectedFallback<'a> {
 fn damage_is_reported_and_a_fallback_loses_revisions() {
     let empty_full = format!("!{F20}");
     let (too_few, short) = (
-        "0 bytes are too few to hold data and its SHA-256",
+        "too short to hold data and its SHA-256 (size: 0)",
         "!Incr-00000015-00000020-120.gz",
     );
     // A gap after a damaged full snapshot.

@@ -54,7 +54,7 @@ impl Catalog {
         let timelines = self.timelines();
         let choice = match named.map(|index| self.entries[index?].timeline()) {
             None => timeline::choose(&timelines, wanted, &point.in_store()),
-            // Whoever names a snapshot has picked its timeline.
+            // Naming a snapshot also picks its timeline.
             Some(None) => Ok(None),
             Some(id) => timeline::choose(&timelines, Wanted { id, ..wanted }, &point.in_store()),
         };
@@ -152,7 +152,7 @@ impl Entry {
             None if self.is_rejected() && Some(self.link.created_on) >= newest_full => Eligibility::Candidate,
             // Only deltas name the timeline, so this may be their full snapshot, which has lost its manifest.
             None if newest_full.is_none() => Eligibility::Unusable(format!(
-                "no manifest says that it is of cluster {id}, like the newest deltas"
+                "no manifest confirms that it belongs to cluster {id}, as the newest deltas do"
             )),
             // Any other full snapshot that names no timeline, such as one taken by hand, counts as foreign.
             Some(_) | None => Eligibility::OfOtherTimeline,

@@ -35,16 +35,16 @@ pub struct Args {
     pub(super) common: CommonArgs,
     #[command(flatten)]
     timeline: TimelineArgs,
-    /// Folder for a temporary file, which becomes as large as the database in the old or the new full snapshot.
+    /// Folder for a temporary file, which grows to the size of the database in the old or the new full snapshot.
     #[arg(long, value_name = "FOLDER")]
     temp_dir: PathBuf,
     /// Keep the history after this revision. By default all history is dropped.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
     revision: Option<i64>,
-    /// none, gzip, zlib, lzw or zstd. By default that of the newest snapshot of the chain.
+    /// Compression of the new snapshot: none, gzip, zlib, lzw or zstd. By default the same as the newest snapshot.
     #[arg(long, value_name = "NAME")]
     compression: Option<Compression>,
-    /// Read the new snapshot back from the store. If it is damaged there, it is deleted.
+    /// Read the new snapshot back from the store, and delete it if it is damaged.
     #[arg(long)]
     verify: bool,
 }
@@ -57,7 +57,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let interrupt = Interrupt::listen()?;
     tokio::fs::create_dir_all(&args.temp_dir)
         .await
-        .map_err(CliError::io(format!("make {}", args.temp_dir.display())))?;
+        .map_err(CliError::io(format!("create {}", args.temp_dir.display())))?;
     let compacted = backups.run(|plan, chain| {
         let job = CompactionJob::new(&args, &store, &listing, plan, chain);
         let (store, plan, interrupt) = (&store, plan.clone(), interrupt.clone());
@@ -107,7 +107,7 @@ async fn read_back(store: &Arc<SnapshotStore>, stored: &StoredSnapshot) -> Resul
 }
 
 fn advice(_: &Damage) -> String {
-    "; a new full snapshot of the running cluster mends its backups".to_owned()
+    "; to repair the backups, take a new full snapshot of the running cluster".to_owned()
 }
 
 #[derive(Serialize)]
@@ -150,16 +150,17 @@ impl Report for CompactReport {
         let SnapshotView { name, size, .. } = &self.snapshot;
         writeln!(
             out,
-            "stored {name} ({}, database {}), compacted at revision {}",
+            "Stored {name} ({}, database {}), compacted at revision {}",
             HumanBytes(*size),
             HumanBytes(self.db_size),
             self.compact_revision
         )?;
-        let (from, kept, dropped) = (self.compacted.len(), self.records_kept, self.records_dropped);
-        writeln!(
-            out,
-            "from {from} snapshots; {kept} records kept, {dropped} dropped"
-        )?;
+        let from = terminal::counted(self.compacted.len(), "snapshot");
+        let (kept, dropped) = (
+            terminal::counted(self.records_kept, "record"),
+            self.records_dropped,
+        );
+        writeln!(out, "Compacted {from}: kept {kept}, dropped {dropped}")?;
         for snapshot in &self.left_out {
             writeln!(out, "left out: {snapshot}")?;
         }

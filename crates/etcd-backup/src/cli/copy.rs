@@ -34,10 +34,10 @@ pub struct Args {
     target: StoreArgs,
     #[command(flatten)]
     pub(super) output: Output,
-    /// Copy at most this number of full snapshots, the newest ones, each with its deltas.
+    /// Copy only the newest N full snapshots, each with its delta snapshots.
     #[arg(long, value_name = "N")]
     max_backups_to_copy: Option<usize>,
-    /// Copy no full snapshots that are older than this number of days.
+    /// Skip full snapshots that are older than this many days.
     #[arg(long, value_name = "DAYS")]
     max_backup_age: Option<u32>,
     /// Wait until the source's backups end with a final snapshot.
@@ -52,10 +52,10 @@ pub struct Args {
     /// Keep .final in the names of copied snapshots.
     #[arg(long)]
     keep_final: bool,
-    /// Read each uploaded snapshot back. Those that the target had before are always read.
+    /// Read each uploaded snapshot back to verify it. Snapshots that were already in the target are always read.
     #[arg(long)]
     verify: bool,
-    /// Replace objects of the target that differ from intact ones of the source.
+    /// Replace objects in the target that differ from the source, provided that the source's are intact.
     #[arg(long)]
     replace: bool,
 }
@@ -64,7 +64,8 @@ pub struct Args {
 enum OnExpiryArg {
     /// Fail.
     Fail,
-    /// Copy the snapshots that are there, and sooner if the source goes silent after a request for a final snapshot.
+    /// Copy the existing snapshots. The wait ends early if a final snapshot was requested and the source then stops
+    /// storing snapshots.
     Copy,
 }
 
@@ -162,8 +163,9 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     Ok(Exit::Done)
 }
 
-/// The state that a copy with limits must not leave out. The limits select by revisions and times, so they may prefer an
-/// abandoned timeline or that of a drill, and nothing at the target would show it.
+/// The state that a copy must include despite `--max-backups-to-copy` and `--max-backup-age`. These limits select by
+/// revision and time, so they may pick an abandoned timeline, or the timeline of a restore drill, and nothing in the
+/// target would reveal the mistake.
 struct NewestState {
     timeline: String,
     revision: i64,
@@ -176,7 +178,8 @@ impl NewestState {
         let mut backups = Backups::open(&source, Rules::newest(Purpose::Survey, None)).await?;
         if let Err(Refusal::Undecided(undecided)) = backups.require_timeline() {
             let cause = format!(
-                "{}, so limits could leave out the right one: copy without them",
+                "{}, so a limited copy could leave out the right timeline: copy without \
+                 --max-backups-to-copy and --max-backup-age",
                 undecided.doubt
             );
             return Err(CliError::Other(cause.into()));
@@ -195,14 +198,14 @@ impl NewestState {
             return Ok(());
         }
         let cause = format!(
-            "a restore from the target wouldn't give the newest state, revision {revision} of timeline {timeline}: copy again \
-             without limits"
+            "a restore from the target wouldn't give the newest state, revision {revision} of timeline \
+             {timeline}: copy again without --max-backups-to-copy and --max-backup-age"
         );
         Err(CliError::Other(cause.into()))
     }
 }
 
-/// What a restore from the target uses. Each snapshot may be intact, and one be missing between them.
+/// Plans a restore from the target. Even if every copied snapshot is intact, one may be missing between them.
 async fn plan_of_target(source: &SnapshotStore, target: &SnapshotStore) -> Result<Plan, CliError> {
     // The target may have older backups of another Etcd too.
     let source = Arc::new(source.accepting_unknown_keys());
@@ -238,10 +241,10 @@ impl Report for CopyReport {
             bytes,
             present,
         } = self;
-        let size = HumanBytes(*bytes);
+        let (copied, size) = (terminal::counted(*copied, "snapshot"), HumanBytes(*bytes));
         writeln!(
             out,
-            "copied {copied} snapshots ({size}) from {source} to {target}; {present} were there"
+            "Copied {copied} ({size}) from {source} to {target}; {present} already present"
         )
     }
 }

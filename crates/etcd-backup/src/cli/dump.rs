@@ -18,7 +18,7 @@ use super::{
 pub struct Args {
     #[command(flatten)]
     database: DatabaseArgs,
-    /// One JSON object a line, or columns.
+    /// Print one JSON object per line, or a table.
     #[arg(short = 'o', long = "output", value_enum, default_value_t = Format::Json)]
     format: Format,
 }
@@ -26,10 +26,10 @@ pub struct Args {
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct DatabaseArgs {
-    /// A data directory whose etcd doesn't run.
+    /// The data directory of a stopped etcd.
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// A database, or an uncompressed full snapshot.
+    /// A database file, or an uncompressed full snapshot.
     #[arg(long, value_name = "FILE")]
     db: Option<PathBuf>,
 }

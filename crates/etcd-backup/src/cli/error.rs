@@ -44,7 +44,7 @@ pub enum CliError {
     #[error(transparent)]
     StoreAhead(#[from] StoreAhead),
     /// The check of a compacted snapshot found something else than the compaction wrote.
-    #[error("the compacted snapshot is not what was computed: {0}")]
+    #[error("the compacted snapshot failed its consistency check: {0}")]
     Miscomputed(String),
     #[error("snapshot {name} isn't verified: {reason}")]
     Unverified { name: SnapshotName, reason: String },
@@ -58,7 +58,8 @@ pub enum CliError {
     #[error("there is no key {key} at revision {revision}")]
     NoSuchKey { key: String, revision: i64 },
     #[error(
-        "there is no such object at revision {revision}: a deleted one needs an earlier point in --at{near_names}"
+        "there is no such object at revision {revision}: if it was deleted, pass an earlier point in \
+         --at{near_names}"
     )]
     NoSuchObject { revision: i64, near_names: String },
     /// The failure of a command that the steward adds.
@@ -66,7 +67,7 @@ pub enum CliError {
     Other(Box<dyn std::error::Error + Send + Sync>),
     #[error("stopped by a signal")]
     Interrupted,
-    #[error("the work was given up")]
+    #[error("a background task ended unexpectedly")]
     Task(#[from] tokio::task::JoinError),
 }
 

@@ -17,8 +17,8 @@ use crate::{
     full::{self, FullError, SpooledSnapshot},
 };
 
-/// Variables with which etcdctl calls other members, or calls them as another user, and the flag that replaces each.
-/// Ignoring them could back up, or write to, the wrong etcd.
+/// Environment variables that change etcdctl's endpoints or user, each with the flag to use instead. Ignoring them
+/// could back up, or write to, the wrong etcd.
 const UNSUPPORTED_VARIABLES: [(&str, &str); 2] = [
     ("ETCDCTL_DISCOVERY_SRV", "--endpoints"),
     ("ETCDCTL_AUTH_JWT_TOKEN", "--user"),
@@ -27,7 +27,7 @@ const UNSUPPORTED_VARIABLES: [(&str, &str); 2] = [
 /// The etcd to connect to, with etcdctl's flags and variables.
 #[derive(clap::Args)]
 pub struct EtcdArgs {
-    /// Client URLs of members. One that answers is used.
+    /// Client URLs of etcd members. The command uses one that answers.
     #[arg(
         long,
         value_name = "URL",
@@ -36,7 +36,7 @@ pub struct EtcdArgs {
         default_value = "127.0.0.1:2379"
     )]
     pub(super) endpoints: Vec<String>,
-    /// Certificate of the authority that has signed etcd's certificate. By default those of the system.
+    /// CA certificate for verifying etcd's certificate. By default the system's CAs.
     #[arg(long, value_name = "FILE", env = unless_empty("ETCDCTL_CACERT"))]
     cacert: Option<PathBuf>,
     /// Client certificate.
@@ -48,7 +48,7 @@ pub struct EtcdArgs {
     /// A user of etcd, as NAME or NAME:PASSWORD. Snapshots need the role root.
     #[arg(long, value_name = "NAME", env = unless_empty("ETCDCTL_USER"), hide_env_values = true)]
     user: Option<String>,
-    /// The user's password. Prefer the variable: other users of the machine can see flags.
+    /// The user's password. Prefer the environment variable: other users of the machine can see flags.
     #[arg(long, env = unless_empty("ETCDCTL_PASSWORD"), hide_env_values = true)]
     password: Option<String>,
 }
@@ -111,7 +111,7 @@ impl EtcdArgs {
         let mut failure = None;
         for endpoint in self.most_current_first().await? {
             if let Some(error) = failure.take() {
-                warn!(%error, "a member gave no snapshot, trying the next one");
+                warn!(%error, "failed to get a snapshot from a member, trying the next one");
             }
             let fetch = async { full::fetch(endpoint.connect().await?, compression, temp, None).await };
             failure = Some(match fetch.await {
@@ -164,7 +164,7 @@ impl EtcdArgs {
         if secret.is_empty() {
             warn!(
                 user,
-                "the user has no password, and isn't used: set ETCDCTL_PASSWORD"
+                "ignoring the user, because no password is given: set ETCDCTL_PASSWORD"
             );
             return None;
         }
@@ -185,12 +185,13 @@ fn implied_scheme<'a>(first_url: &'a str, tls: &TlsFiles) -> &'a str {
     }
 }
 
-/// The value of a variable. etcdctl takes an empty one as unset.
+/// The value of an environment variable. Like etcdctl, treats an empty value as unset.
 fn variable(name: &str) -> Option<OsString> {
     env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// The name of a variable for clap, which would take an empty value as given. An unset one keeps its place in the help.
+/// Hides an empty environment variable from clap, which would treat it as a value. An unset variable isn't hidden, so
+/// that `--help` still lists it.
 fn unless_empty(name: &'static str) -> Option<&'static str> {
     env::var_os(name)
         .is_none_or(|value| !value.is_empty())

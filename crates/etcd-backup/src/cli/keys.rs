@@ -14,13 +14,14 @@ use super::{error::CliError, exit::Exit};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Show which prefixes and keys fill the database, and what compaction and defragmentation would win.
+    /// Show which prefixes and keys fill the database, and how much space compaction and defragmentation would
+    /// reclaim.
     Top(top::Args),
     /// List the puts and deletions, newest first.
     Log(log::Args),
-    /// Print the value that a key had.
+    /// Print the value that a key had at a revision, a time or a snapshot.
     Get(get::Args),
-    /// List the keys that differ between two points.
+    /// List the keys that differ between two revisions, times or snapshots.
     Diff(diff::Args),
 }
 

@@ -93,7 +93,7 @@ impl ListedSnapshot {
             ),
             // The right to list a store is enough to see its snapshots.
             Err(error) => {
-                warn!(name = %stored.name, %error, "the snapshot's key isn't known");
+                warn!(name = %stored.name, %error, "can't tell which key the snapshot is encrypted with");
                 (Some(KeyView::default()), None)
             }
         };
@@ -200,13 +200,14 @@ impl Report for ListReport {
         }
         writeln!(out, "{}", table.trim_fmt())?;
         for UnknownObject { key, reason, .. } in &self.unknown {
-            writeln!(out, "unknown: {key}: {reason}")?;
+            writeln!(out, "unknown object: {key}: {reason}")?;
         }
         for ObjectView { key, .. } in &self.orphans {
             writeln!(out, "manifest without its snapshot: {key}")?;
         }
         if !self.chunks.is_empty() {
-            writeln!(out, "{} chunks of unfinished uploads", self.chunks.len())?;
+            let chunks = terminal::counted(self.chunks.len(), "chunk");
+            writeln!(out, "{chunks} of unfinished uploads")?;
         }
         Ok(())
     }

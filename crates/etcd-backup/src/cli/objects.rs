@@ -19,9 +19,10 @@ use crate::keys::Selection;
 pub enum Verb {
     /// List who has created, updated and deleted objects, newest first.
     Log(log::Args),
-    /// Print objects as they were. Several objects are a List that kubectl can apply to another cluster.
+    /// Print objects as they were at a given point. Several objects are printed as a List, which kubectl can apply to
+    /// another cluster.
     Get(get::Args),
-    /// Show how objects differ between two points.
+    /// Show how objects differ between two revisions, times or snapshots.
     Diff(diff::Args),
 }
 
@@ -36,7 +37,7 @@ pub struct SelectorArgs {
     /// Select from all namespaces.
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     all_namespaces: bool,
-    /// kube-apiserver's flag of this name.
+    /// The value of kube-apiserver's --etcd-prefix.
     #[arg(long, value_name = "PREFIX", env = "KUBE_ETCD_PREFIX", default_value = Registry::DEFAULT_PREFIX)]
     etcd_prefix: String,
 }

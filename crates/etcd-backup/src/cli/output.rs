@@ -26,7 +26,7 @@ pub struct Output {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     Table,
     /// One JSON document.
     Json,

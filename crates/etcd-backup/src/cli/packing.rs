@@ -89,12 +89,12 @@ pub(super) fn require_unpacked(path: &Path) -> Result<(), CliError> {
 
 fn packed(path: &Path, format: &str) -> CliError {
     let other_way = if format == "age" {
-        "; or give `restore` or `keys` its key with --encryption-keys"
+        "; or pass the decryption key to `restore` or `keys` with --encryption-keys"
     } else {
         ""
     };
     CliError::Usage(format!(
-        "{} is packed with {format}: unpack it, and name the snapshot in it{other_way}",
+        "{} is packed with {format}: unpack it, and pass the extracted snapshot{other_way}",
         path.display()
     ))
 }

@@ -12,7 +12,7 @@ use super::{error::CliError, exit::Exit, output::Report, store::CommonArgs};
 pub struct Args {
     #[command(flatten)]
     pub(super) common: CommonArgs,
-    /// Use the credentials of a member's second store, in the variables that begin with SECONDARY_.
+    /// Use the credentials of a member's second store, from the environment variables that begin with SECONDARY_.
     #[arg(long)]
     secondary: bool,
 }
@@ -57,13 +57,17 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
 impl Report for ProbeReport {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "{} can be listed, written and read", self.store)?;
+        let snapshots = terminal::counted(self.snapshots, "snapshot");
         match (self.snapshots, &self.cluster_id) {
-            (0, _) => writeln!(out, "it has no snapshots")?,
-            (count, None) => writeln!(out, "it has {count} snapshots")?,
-            (count, Some(id)) => writeln!(out, "it has {count} snapshots, the newest of cluster {id}")?,
+            (0, _) => writeln!(out, "The store contains no snapshots")?,
+            (_, None) => writeln!(out, "The store contains {snapshots}")?,
+            (_, Some(id)) => writeln!(
+                out,
+                "The store contains {snapshots}; the newest is from cluster {id}"
+            )?,
         }
         if let Some(cause) = &self.not_deleted {
-            writeln!(out, "the object that was written stays: {cause}")?;
+            writeln!(out, "The test object couldn't be deleted: {cause}")?;
         }
         Ok(())
     }

@@ -46,20 +46,22 @@ pub struct Args {
     /// The etcd binary; looked up in PATH.
     #[arg(long, value_name = "PROGRAM", default_value = "etcd")]
     etcd: PathBuf,
-    /// The revision to hash. Backups that end before it count as damaged. By default, and if their history begins after it,
-    /// their last revision is hashed.
+    /// The revision to hash. Backups that end before this revision count as damaged. If the flag is omitted, or the
+    /// revision has been compacted, the last revision in the backups is hashed.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
     revision: Option<i64>,
     /// Accept backups whose full snapshot is from before authentication was enabled, as `restore` does with this flag.
     #[arg(long)]
     without_authentication: bool,
-    /// What the stewards would log in with. Data that a restore would refuse for that isn't proven.
+    /// The kind of credentials that the stewards log in to etcd with. The test fails if a restore would refuse the
+    /// data because of them.
     #[arg(long, value_enum, env = "RESTORE_CREDENTIALS")]
     credentials: Option<Credentials>,
-    /// etcd's quota. A larger database isn't proven.
+    /// etcd's quota. The test fails if the restored database is larger.
     #[arg(long, value_name = "BYTES", env = "RESTORE_QUOTA")]
     quota: Option<u64>,
-    /// The room for the database on a member's volume, beside etcd's log. A larger database isn't proven.
+    /// The space on a member's volume that etcd's write-ahead log leaves for the database. The test fails if the
+    /// restored database is larger.
     #[arg(long, value_name = "BYTES", env = "RESTORE_VOLUME_SIZE")]
     volume_size: Option<u64>,
 }
@@ -119,13 +121,14 @@ async fn attempt(args: &Args, store: &Arc<SnapshotStore>, history: History) -> R
     let folder = tempfile::Builder::new()
         .permissions(Permissions::from_mode(0o700))
         .tempdir();
-    let folder = folder.map_err(CliError::io("make a folder in $TMPDIR"))?;
+    let folder = folder.map_err(CliError::io("create a folder in $TMPDIR"))?;
     let server = Server::new(&args.etcd, folder.path())?;
     let options = server.restore_options(history).await?;
 
     let begin = Instant::now();
     let mut backups = Backups::open(store, args.rules()).await?;
-    // Without a revision, nobody compares the keys with a cluster's, and a state that a restore refuses would pass.
+    // Without a revision, the keys aren't compared with the cluster's. So check for lost keys here, as a restore
+    // would.
     if args.revision.is_none() {
         let plan = backups.plan().await?;
         if let Some(collapse) = Box::pin(backups.collapse(&plan)).await? {
@@ -171,9 +174,10 @@ impl Report for Restored {
             sha256,
             seconds,
         } = self;
+        let keys = terminal::counted(*keys, "key");
         writeln!(
             out,
-            "etcd served after {seconds} s: {keys} keys at revision {revision}, SHA-256 {sha256}"
+            "Restored and started etcd in {seconds} s: {keys} at revision {revision}, SHA-256 {sha256}"
         )
     }
 }

@@ -18,8 +18,8 @@ use crate::verify::{Verdict, verify_snapshot};
 pub struct Args {
     #[command(flatten)]
     pub(super) common: CommonArgs,
-    /// UID of the Etcd whose old backups are deleted. Those of other Etcds stay. Leave it out for the backups of a
-    /// steward that runs alone.
+    /// UID of the Etcd whose old backups are deleted. Backups of other Etcds are kept. Omit this flag for the backups
+    /// of a standalone steward.
     #[arg(long, value_name = "UID")]
     etcd_uid: Option<String>,
     #[command(flatten)]
@@ -33,7 +33,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     // An Etcd has a policy of its own, which the flags' defaults must not replace by accident.
     if let Some(uid) = survey.etcd_uid().filter(|_| args.etcd_uid.is_none()) {
         return Err(CliError::Usage(format!(
-            "the newest backups are those of an Etcd: to delete its old ones, add --etcd-uid {uid}"
+            "the newest backups belong to an Etcd resource: to delete its old backups, add --etcd-uid {uid}"
         )));
     }
     let base = survey.base(&store).await?;
@@ -66,10 +66,8 @@ struct PruneReport {
 
 impl Report for PruneReport {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(
-            out,
-            "deleted {} full and {} delta snapshots",
-            self.fulls, self.deltas
-        )
+        let fulls = terminal::counted(self.fulls, "full snapshot");
+        let deltas = terminal::counted(self.deltas, "delta snapshot");
+        writeln!(out, "Deleted {fulls} and {deltas}")
     }
 }

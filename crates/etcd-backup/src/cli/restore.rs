@@ -122,7 +122,8 @@ impl Job<'_> {
             member: new.member.clone(),
             target,
             history: match args.product() {
-                // A snapshot is passed on, so its free pages must not contain what the restore has left out.
+                // A snapshot file may be given to others, so its free pages must not contain what the restore has
+                // left out.
                 Product::Snapshot(_) if !args.keep_revision => History::Dropped,
                 _ => History::Kept,
             },
@@ -155,7 +156,7 @@ async fn restore(chain: RemoteChain, options: Options, interrupt: Interrupt) -> 
 /// What to do about damaged backups.
 fn advice(damage: &Damage) -> String {
     match damage.fallback {
-        None => "; there is no other way to that state".to_owned(),
+        None => "; no other snapshots can restore that state".to_owned(),
         Some(Fallback { revision, lost: None }) => {
             format!("; --fallback restores revision {revision} from the other snapshots, nothing is lost")
         }

@@ -14,13 +14,14 @@ use crate::restore::Refusal;
 
 #[derive(Debug, clap::Args)]
 pub struct RetentionArgs {
-    /// Which full snapshots are kept.
+    /// The retention policy, which decides which full snapshots are kept.
     #[arg(long, value_enum, default_value_t = PolicyName::LimitBased)]
     garbage_collection_policy: PolicyName,
     /// How many scheduled full snapshots LimitBased keeps. Default: 7.
     #[arg(long, value_name = "N")]
     max_backups: Option<u32>,
-    /// How far back any second can be restored, for example 12h. Default: 24h, but no further than a given --max-backups reaches.
+    /// How far back you can restore to any second, for example 12h. Default: 24h, but if --max-backups is given, no
+    /// further back than the oldest full snapshot that it keeps.
     #[arg(long, value_name = "DURATION", value_parser = time_flags::duration)]
     delta_snapshot_retention_period: Option<Duration>,
     /// Keep all objects, like an Etcd whose garbageCollectionPeriod is 0s.

@@ -42,10 +42,10 @@ pub struct Args {
     pub once: bool,
     #[command(flatten)]
     pub etcd: EtcdArgs,
-    /// Folder for the compressed snapshot until it is stored.
+    /// Folder that holds the compressed snapshot until it is uploaded.
     #[arg(long, value_name = "FOLDER", default_value_os_t = env::temp_dir())]
     pub temp_dir: PathBuf,
-    /// none, gzip, zlib, lzw or zstd. etcd-backup-restore can read all but zstd.
+    /// Compression of the snapshots: none, gzip, zlib, lzw or zstd. etcd-backup-restore can read all but zstd.
     #[arg(long, value_name = "NAME", default_value_t)]
     pub compression: Compression,
     /// Mark the snapshot as the last one of its cluster.
@@ -64,8 +64,8 @@ pub(super) fn next_full_time(listing: &Listing, revision: i64) -> Timestamp {
         .map_or_else(Timestamp::now, next_time)
 }
 
-/// Fails if the store ends with a timeline, and has none of this etcd. A single snapshot names no timeline, so a restore
-/// would take it for the newest state of the other etcd.
+/// Fails if the newest backups belong to another etcd's timeline, and no timeline in the store belongs to this etcd.
+/// A snapshot taken with `--once` names no timeline, so a restore would mistake it for the other etcd's newest state.
 async fn check_owner(store: &SnapshotStore, listing: &Listing, etcd: &EtcdArgs) -> Result<(), CliError> {
     let records = || listing.records.iter().filter_map(|stored| stored.record.as_ref());
     let last = listing
@@ -110,7 +110,7 @@ async fn check_owner(store: &SnapshotStore, listing: &Listing, etcd: &EtcdArgs) 
     }
     let owner = Timeline::of_record(Arc::clone(other)).owner();
     let cause =
-        format!("the store has the backups of another etcd, those of {owner}: choose another --store-prefix");
+        format!("the store contains the backups of another etcd ({owner}): choose another --store-prefix");
     Err(CliError::Other(cause.into()))
 }
 
@@ -122,7 +122,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let spooled = args.etcd.fetch(args.compression, &args.temp_dir).await?;
     let revision = spooled.summary.revision;
     let time = next_full_time(&listing, revision);
-    // A restore would never choose this snapshot while the store has newer ones of another history.
+    // A restore would never choose this snapshot while the store has newer ones of another timeline.
     let newest = Catalog::new(listing).last_revision();
     if newest > revision {
         return Err(CliError::StoreAhead(StoreAhead {
@@ -140,7 +140,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         ..SnapshotMetadata::default()
     };
     let body = body
-        .map_err(CliError::io("read the scratch space"))?
+        .map_err(CliError::io("read the temporary snapshot file"))?
         .with_metadata(move || metadata);
     let stored = store.put(&name, body).await?;
     drop(bar);
@@ -166,6 +166,6 @@ impl Report for SnapshotReport {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let SnapshotView { name, size, .. } = &self.snapshot;
         let (size, database) = (HumanBytes(*size), HumanBytes(self.db_size));
-        writeln!(out, "stored {name} ({size}, database {database})")
+        writeln!(out, "Stored {name} ({size}, database {database})")
     }
 }

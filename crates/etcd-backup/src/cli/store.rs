@@ -21,12 +21,14 @@ pub struct CommonArgs {
 #[derive(Debug, Clone, clap::Args)]
 pub struct StoreArgs {
     #[arg(long = "store-provider", value_name = "PROVIDER")]
-    #[arg(help = format!("{}. By default $STORAGE_PROVIDER. Required, unless a file is named instead", Provider::choices()))]
+    #[arg(help = format!("{}. By default $STORAGE_PROVIDER. Required, unless the command reads a file instead of a store", Provider::choices()))]
     provider: Option<Provider>,
-    /// Bucket or container; for Local a folder, absolute or below $HOME. By default $STORAGE_CONTAINER.
+    /// Bucket or container; for the provider Local, a folder (absolute, or relative to $HOME). By default
+    /// $STORAGE_CONTAINER.
     #[arg(long = "store-container", value_name = "NAME", default_value = "", hide_default_value = true)]
     container: String,
-    /// Folder within the container. By default $STORAGE_PREFIX. If it is empty, v2/ lies directly in the container.
+    /// Folder within the container. By default $STORAGE_PREFIX. If the prefix is empty, the folder v2/ is at the top
+    /// of the container.
     #[arg(long = "store-prefix", value_name = "PREFIX")]
     prefix: Option<String>,
     /// Endpoint of the store, if it isn't the provider's own. By default $STORAGE_ENDPOINT.
@@ -37,23 +39,22 @@ pub struct StoreArgs {
     allow_http: bool,
     #[command(flatten)]
     signing: SigningArgs,
-    /// File with secret keys of age, or a folder of such files. All of them decrypt, and the last one by name encrypts new
-    /// snapshots. Copies keep the bytes of their originals.
+    /// File with age secret keys, or a folder of such files. All keys are used to decrypt, and the last one by name
+    /// encrypts new snapshots. `copy` doesn't encrypt or re-encrypt snapshots.
     #[arg(long, value_name = "PATH", env = "SNAPSHOT_ENCRYPTION_KEYS")]
     encryption_keys: Option<PathBuf>,
-    /// A snapshot that is larger after its decompression isn't read.
+    /// Refuse snapshots that decompress to more than this size.
     #[arg(long, value_name = "BYTES", env = "SNAPSHOT_MAX_SIZE", default_value_t = SizeLimit::DEFAULT_BYTES)]
     max_snapshot_size: u64,
 }
 
 #[derive(Debug, Clone, clap::Args)]
 struct SigningArgs {
-    /// Folder with the keys for signatures of snapshots, one per file. The last one by name signs new
-    /// snapshots.
+    /// Folder with the snapshot signing keys, one per file. The last key by name signs new snapshots.
     #[arg(long, value_name = "FOLDER", env = "SNAPSHOT_SIGNING_KEYS")]
     signing_keys: Option<PathBuf>,
-    /// Required uses only signed snapshots, IfPresent rejects wrong signatures, Ignore checks none. By
-    /// default Required with keys, IfPresent without.
+    /// How to check signatures: Required uses only signed snapshots, IfPresent rejects wrong signatures, and Ignore
+    /// checks none. By default Required with --signing-keys, and IfPresent without.
     #[arg(long, value_name = "WHICH", env = "SNAPSHOT_SIGNATURES")]
     signatures: Option<SignaturePolicy>,
 }
@@ -101,15 +102,16 @@ impl StoreArgs {
         self.open_as(StoreRole::Primary)
     }
 
-    /// Opens the store without the variables for its provider, prefix and endpoint. They name the store of the running etcd,
-    /// which must not become the target of a copy by an oversight.
+    /// Opens the store without the variables for its provider, prefix and endpoint. They name the store of the
+    /// running etcd, which must not become the target of a copy by accident.
     pub(super) fn open_by_flags(&self) -> Result<Arc<SnapshotStore>, CliError> {
         self.open_with(StoreRole::Primary, |_| None)
     }
 
     /// Opens the store with the credentials that the environment has for this role.
     pub(super) fn open_as(&self, role: StoreRole) -> Result<Arc<SnapshotStore>, CliError> {
-        // These variables aren't clap's, because they must not conflict with the flags that name a file instead of a store.
+        // These variables are read here instead of by clap, because they must not conflict with the flags that name a
+        // file instead of a store.
         self.open_with(role, |name| {
             env::var(format!("{}{name}", role.env_prefix()))
                 .ok()
@@ -125,7 +127,7 @@ impl StoreArgs {
         let provider = match (self.provider, variable("STORAGE_PROVIDER")) {
             (Some(provider), _) => Ok(provider),
             (None, Some(name)) => name.parse().map_err(|error| format!("STORAGE_PROVIDER: {error}")),
-            (None, None) => Err("--store-provider says where the backups are".to_owned()),
+            (None, None) => Err("no backup store is given: set --store-provider".to_owned()),
         };
         let prefix = self.prefix.clone().or_else(|| variable("STORAGE_PREFIX"));
         let config = StoreConfig {

@@ -4,10 +4,11 @@ use crate::restore::{Purpose, Rules};
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct TimelineArgs {
-    /// The timeline to use, as `list` shows it. Needed only if the store has several that could be meant.
+    /// The timeline to use, as `list` shows it. Needed only if the store contains several timelines and the choice is
+    /// ambiguous.
     #[arg(long, value_name = "ID")]
     pub timeline: Option<String>,
-    /// If several Etcds have stored their backups in the same place: the UID of the one to use.
+    /// UID of the Etcd whose backups to use, if several Etcds have stored backups under the same prefix.
     #[arg(long, value_name = "UID")]
     pub etcd_uid: Option<String>,
 }

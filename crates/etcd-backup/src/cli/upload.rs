@@ -109,7 +109,7 @@ fn content(messages: mpsc::Receiver<Message>) -> impl Stream<Item = io::Result<B
         match messages.recv().await {
             Some(Message::Chunk(bytes)) => Ok(Some((bytes, messages))),
             Some(Message::End) => Ok(None),
-            None => Err(io::Error::other("its making was broken off")),
+            None => Err(io::Error::other("writing the snapshot was aborted")),
         }
     })
 }

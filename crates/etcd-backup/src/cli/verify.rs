@@ -96,8 +96,8 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     Ok(report.exit())
 }
 
-/// The snapshots to verify. They are grouped by timeline, because no chain leads from one to the next. If an Etcd is named,
-/// those of others are left out. The timeline that a restore uses comes last.
+/// The snapshots to verify. They are grouped by timeline, because no chain spans two timelines. With `--etcd-uid`,
+/// the timelines of other Etcds are left out. The timeline that a restore uses comes last.
 async fn timelines(
     store: &SnapshotStore,
     listing: Listing,

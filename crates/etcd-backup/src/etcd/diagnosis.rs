@@ -51,7 +51,8 @@ enum Cause {
     #[error("doesn't speak TLS: use http://")]
     LacksTls,
     #[error(
-        "has a certificate that no trusted CA has signed: check --cacert, and that this is a client URL of etcd"
+        "presents a certificate that no trusted CA has signed: check --cacert, and that this is a client \
+         URL of etcd"
     )]
     UnknownIssuer,
     #[error("has a certificate for other hosts ({0}): use a host that the certificate names")]
@@ -67,7 +68,7 @@ enum Cause {
         "refuses the client certificate ({0:?}): check --cert and --key, and that this is a client URL of etcd"
     )]
     ClientCertificateRefused(AlertDescription),
-    #[error("fails the handshake of TLS: {0}")]
+    #[error("fails the TLS handshake: {0}")]
     Tls(rustls::Error),
 }
 

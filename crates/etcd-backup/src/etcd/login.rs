@@ -22,7 +22,7 @@ pub enum Login {
 pub enum LoginFault {
     #[error("doesn't exist")]
     NoUser,
-    #[error("has another password")]
+    #[error("has a different password")]
     WrongPassword,
     #[error("lacks the role root")]
     NotRoot,

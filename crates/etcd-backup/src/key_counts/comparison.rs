@@ -140,13 +140,14 @@ impl fmt::Display for KeyLoss {
         let gap = if *has_all_deltas {
             ""
         } else {
-            ", which don't hold all revisions,"
+            " (which lack some revisions)"
         };
         write!(
             f,
-            "{full} has {keys} keys, {before} had {keys_before}, and by the deltas in between{gap} there should be {expected}: \
-             etcd may have lost keys. What was stored since {before} is kept. If keys are missing, restore revision \
-             {end}{of_timeline}; if they were meant to go, take a full snapshot with acceptFewerKeys"
+            "{full} has {keys} keys, but {before} had {keys_before}, and according to the deltas in \
+             between{gap} there should be {expected}: etcd may have lost keys. All backups since {before} \
+             are kept. If keys are missing, restore revision {end}{of_timeline}; if they were deleted on \
+             purpose, take a full snapshot with acceptFewerKeys"
         )
     }
 }
@@ -282,10 +283,10 @@ mod tests {
         };
         assert_eq!(
             loss.to_string(),
-            "Full-00000000-00000020-1700000020.gz has 9 keys, Full-00000000-00000010-1700000010.gz had 1000, and by the deltas \
-             in between, which don't hold all revisions, there should be 990: etcd may have lost keys. What was stored since \
-             Full-00000000-00000010-1700000010.gz is kept. If keys are missing, restore revision 15 of timeline a1; if they were \
-             meant to go, take a full snapshot with acceptFewerKeys"
+            "Full-00000000-00000020-1700000020.gz has 9 keys, but Full-00000000-00000010-1700000010.gz had 1000, and \
+             according to the deltas in between (which lack some revisions) there should be 990: etcd may have lost \
+             keys. All backups since Full-00000000-00000010-1700000010.gz are kept. If keys are missing, restore \
+             revision 15 of timeline a1; if they were deleted on purpose, take a full snapshot with acceptFewerKeys"
         );
     }
 }

@@ -79,17 +79,19 @@ impl fmt::Display for Note {
             Self::Beginning { revision } => {
                 write!(
                     f,
-                    "the backups of this cluster have no changes up to revision {revision}"
+                    "the backups of this cluster don't record the changes up to revision {revision}"
                 )
             }
             Self::Unusable(snapshot) => write!(f, "not used: {snapshot}"),
             Self::Abandoned { cluster, time } => write!(
                 f,
-                "a restore at {time:.0} has abandoned the history of cluster {cluster} (--timeline {cluster}): its changes after the restored point were undone"
+                "a restore at {time:.0} abandoned the timeline of cluster {cluster} (--timeline {cluster}): \
+                 its changes after the restored point were undone"
             ),
             Self::OtherCluster { cluster, .. } => write!(
                 f,
-                "the snapshots of cluster {cluster} are of another history, and aren't shown (--timeline {cluster})"
+                "the snapshots of cluster {cluster} belong to an unrelated timeline, and aren't shown \
+                 (--timeline {cluster})"
             ),
         }
     }

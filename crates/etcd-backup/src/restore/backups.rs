@@ -77,7 +77,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// The plan and its result, as a consent to this restore has to name them.
+    /// The plan and its result, as a task's `consent` has to name them.
     pub fn pin(&self) -> PinnedPlan {
         let restored = &self.data.restored;
         self.plan.pin(restored.data_revision, restored.keys)

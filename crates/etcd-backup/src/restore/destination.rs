@@ -53,7 +53,7 @@ pub enum Credentials {
 /// What the restored data takes the place of.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Replaces {
-    /// The cluster is new, or only a trial.
+    /// The cluster is new, or the restore is only a test.
     #[default]
     Nothing,
     /// The cluster is down, and the backups are all that is left.
@@ -74,7 +74,7 @@ impl Destination {
         let mut warnings = Vec::from_iter(self.check_auth(plan, auth)?.map(str::to_owned));
         if let Some(room) = self.volume.filter(|room| size > *room) {
             return Err(Refusal::VolumeTooSmall(format!(
-                "a database of {} MiB, since etcd's log leaves only {} MiB",
+                "a database of {} MiB, since etcd's write-ahead log leaves only {} MiB",
                 size.div_ceil(1 << 20),
                 room >> 20
             )));
@@ -122,8 +122,8 @@ impl Destination {
                     Replaces::Nothing | Replaces::LostData => plan.newest_auth,
                 };
                 return Ok((before != Some(restored)).then_some(
-                    "users and roles are those of the full snapshot. Druid sets those of EtcdUsers again; repeat later \
-                     changes of any others",
+                    "users and roles are restored from the full snapshot. Druid reapplies those that \
+                     EtcdUsers define; repeat any later changes to the others",
                 ));
             }
         };
@@ -137,7 +137,7 @@ impl Destination {
                     remedy: "Choose a later state, or set spec.etcd.authentication to true, so that it stays on",
                 });
             }
-            return Ok((present != restored).then_some("users, roles and passwords go back too"));
+            return Ok((present != restored).then_some("users, roles and passwords are reverted too"));
         }
         let auth = RestoredAuth::of(restored, plan.newest_auth);
         // An Etcd with a password is meant to have authentication, which may have been enabled after the last snapshot.
@@ -152,16 +152,18 @@ impl Destination {
             cause: match auth {
                 RestoredAuth::Lost => "the cluster enabled it later",
                 _ => {
-                    "the Etcd has spec.etcd.authSecretRef, so it may have been enabled after the last snapshot"
+                    "the Etcd sets spec.etcd.authSecretRef, so authentication may have been enabled after \
+                     the last snapshot"
                 }
             },
             remedy: match self.credentials {
                 Some(_) => {
-                    "Set spec.etcd.authentication to true, so that it comes back protected. To do without, set \
-                     spec.backup.restoreWithoutAuthentication"
+                    "Set spec.etcd.authentication to true, so that the restored data is protected. To \
+                     restore without authentication, set spec.backup.restoreWithoutAuthentication"
                 }
                 None => {
-                    "To restore it all the same, add --without-authentication, and enable it before clients can connect"
+                    "To restore the data anyway, add --without-authentication, and enable authentication \
+                     before clients can connect"
                 }
             },
         })
@@ -197,8 +199,8 @@ impl RestoredAuth {
         match self {
             Self::Current => None,
             Self::Unproven => Some(
-                "users, roles and authentication are those of the full snapshot, and no manifest says whether they \
-                 changed after it",
+                "users, roles and authentication are restored from the full snapshot, and no snapshot \
+                 manifest records whether they changed later",
             ),
             Self::Outdated => {
                 Some("users, roles or passwords changed after the full snapshot: make these changes again")

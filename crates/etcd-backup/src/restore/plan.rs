@@ -47,7 +47,8 @@ impl PlannedSnapshot {
     }
 }
 
-/// Identifies a plan and its result. It has a fixed size however long the chain is, so that it fits into a consent.
+/// Identifies a plan and its result. It has a fixed size however long the chain is, so that it fits into a task's
+/// `consent`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PinnedPlan {

@@ -61,11 +61,11 @@ pub enum Mismatch {
         snapshot: String,
     },
     #[error(
-        "the backups end at revision {found}, but a rewind or a recovery has given up all after revision {kept}, and the \
-         cluster that it made has stored no snapshot"
+        "the backups end at revision {found}, but a rewind or a recovery discarded everything after \
+         revision {kept}, and the resulting cluster has stored no snapshot"
     )]
     Abandoned { found: i64, kept: i64 },
-    #[error("{snapshot} is of another Etcd, {owner}")]
+    #[error("{snapshot} belongs to another Etcd, {owner}")]
     Foreign { snapshot: String, owner: String },
 }
 

@@ -18,7 +18,9 @@ pub enum Refusal {
     Store(#[from] snapstore::Error),
     /// A new snapshot has no manifest yet. Leaving it out could lose the newest writes, and using it could restore
     /// unsigned data.
-    #[error("snapshot {0} was stored a moment ago, and has no manifest yet: that takes a minute at most")]
+    #[error(
+        "snapshot {0} was stored a moment ago, and has no manifest yet: the manifest follows within a minute"
+    )]
     ManifestPending(SnapshotName),
     #[error("{0} is in the future: check the time zone")]
     Future(Timestamp),
@@ -47,7 +49,8 @@ pub enum Refusal {
     #[error(transparent)]
     Unexpected(#[from] Mismatch),
     #[error(
-        "the backups no longer give what the consent names: {0}. Look at them again, and consent to what is shown"
+        "the backups no longer match the preview that was approved: {0}. Preview the restore again, and \
+         approve the new result"
     )]
     PlanChanged(String),
     #[error("anybody could read the restored data: authentication is off in it, but {cause}. {remedy}")]
@@ -56,13 +59,14 @@ pub enum Refusal {
         remedy: &'static str,
     },
     #[error(
-        "authentication is on in the restored data, and Druid couldn't log in: set spec.etcd.authentication to true, or \
-         spec.etcd.authSecretRef to a Secret with the name and the password that a user with the role root had then \
-         (CredentialsMissing)"
+        "authentication is on in the restored data, and Druid couldn't log in: set spec.etcd.authentication \
+         to true, or spec.etcd.authSecretRef to a Secret with the name and password of a user that had the \
+         role root at the time of the backup (CredentialsMissing)"
     )]
     CredentialsMissing,
     #[error(
-        "the restored database has {} MiB, and etcd takes no writes beyond its quota of {} MiB: raise spec.etcd.quota",
+        "the restored database takes up {} MiB, and etcd accepts no writes beyond its quota of {} MiB: \
+         raise spec.etcd.quota",
         .size.div_ceil(MIB), .quota / MIB
     )]
     QuotaTooSmall { size: u64, quota: u64 },

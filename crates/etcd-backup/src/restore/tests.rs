@@ -68,7 +68,7 @@ fn a_compacted_snapshot_covers_only_the_time_of_its_data() {
     let compacted = json!({"stateTime": stored});
     let refusal = planned(&names, &compacted, &at(time(115))).unwrap_err();
     assert!(
-        refusal.to_string().contains("no delta snapshot says"),
+        refusal.to_string().contains("no delta snapshot records"),
         "{refusal}"
     );
     let newest = planned(&names[..3], &compacted, &Rules::default()).unwrap();
@@ -110,7 +110,7 @@ fn a_time_before_all_backups_names_no_snapshot_of_the_rewound_cluster() {
     };
     let refusal = plan(listing, &rules, &[], manifest_of).unwrap_err().to_string();
     assert!(
-        !refusal.contains("isn't known to be of this cluster"),
+        !refusal.contains("isn't known to belong to this cluster"),
         "{refusal}"
     );
 }
@@ -178,7 +178,7 @@ fn a_time_of_a_cluster_without_snapshots_is_refused() {
     };
     assert_eq!(planned(&["c", "a"]).unwrap().names(), [F8, D14]);
     let refusal = planned(&["c", "b", "a"]).unwrap_err().to_string();
-    assert!(refusal.contains("no delta snapshot says"), "{refusal}");
+    assert!(refusal.contains("no delta snapshot records"), "{refusal}");
 }
 
 #[test]

@@ -148,7 +148,7 @@ async fn get_range(
     if len == expected {
         return Ok(chunks);
     }
-    let detail = format!("{len} bytes came, or more, where {expected} were listed");
+    let detail = format!("received at least {len} bytes, but expected {expected} according to the listing");
     Err(Error::new(
         ErrorKind::Corrupt,
         format!("read {}", object.key),
@@ -173,7 +173,7 @@ impl Download {
         let (request, _permit) = self
             .ranges
             .blocking_recv()
-            .ok_or_else(|| interrupted("the program ends"))?;
+            .ok_or_else(|| interrupted("the program is shutting down"))?;
         let joined = self.runtime.block_on(request);
         let chunks = joined.map_err(|error| interrupted(&error.to_string()))??;
         let remaining = self.remaining - chunks.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
@@ -194,7 +194,7 @@ fn interrupted(why: &str) -> Error {
     Error::new(
         ErrorKind::Unreachable,
         "read a snapshot",
-        format!("broken off: {why}"),
+        format!("interrupted: {why}"),
     )
 }
 

@@ -111,7 +111,7 @@ fn decompression_bombs_are_rejected() {
             &database.0[..],
             0,
             b"",
-            "goes on behind the end",
+            "contains data after the end",
         ),
     ] {
         let dir = tempfile::tempdir().unwrap();

@@ -349,7 +349,10 @@ fn a_database_without_a_hash_needs_a_flag() {
     run(&with).exits(1).prints(&["is in use"]);
     drop(file);
     let done = run(&with).ok();
-    done.prints(&["at revision 55", "there is no SHA-256 to compare the data with"]);
+    done.prints(&[
+        "Restored revision 55 into",
+        "there is no SHA-256 to compare the data with",
+    ]);
     assert!(dump(&again) == none.expected());
     let mut bytes = fs::read(&db).unwrap();
     let leaf = bytes.len() - 4096;
@@ -468,7 +471,9 @@ fn tables_are_the_default() {
         .ok()
         .prints(&["the newest state can be restored, revision 20"]);
     let data_dir = dir.path().join("restored");
-    restore(&store, &data_dir, &[]).ok().prints(&["at revision 20"]);
+    restore(&store, &data_dir, &[])
+        .ok()
+        .prints(&["Restored revision 20 into"]);
     let table = ["dump", "-o", "table", "--data-dir", data_dir.to_str().unwrap()];
     let table = run(table).ok();
     assert_eq!(table.out.lines().count(), 28);

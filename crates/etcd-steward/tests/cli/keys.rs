@@ -154,7 +154,7 @@ async fn abandoned_and_foreign_histories_are_named() {
     .ok()
     .prints(&[
         "from revision 30 to 28",
-        "abandoned the history of cluster a",
+        "abandoned the timeline of cluster a",
         "the backups end at",
     ]);
 }
@@ -181,7 +181,7 @@ fn a_time_means_what_it_means_to_a_restore() {
         .prints(&["is in the future"]);
     keys(&store, &["log", "--since=9", "--until=4"])
         .exits(2)
-        .prints(&["lies after"]);
+        .prints(&["--since is later than --until"]);
     keys(&store, &["get", "/generated/9", "--at=8"])
         .exits(1)
         .prints(&["no key /generated/9 at revision 8"]);
@@ -217,7 +217,7 @@ fn in_a_pod_the_limit_of_ephemeral_storage_is_kept() {
     top.env("EPHEMERAL_STORAGE_LIMIT", "1000");
     finish(top)
         .exits(1)
-        .prints(&["raise its limit of ephemeral storage"]);
+        .prints(&["raise the pod's ephemeral storage limit"]);
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn etcd_with_binary_keys_and_a_mass_deletion_is_read_from_a_store_and_a_file() {
         .prints(&["20 added, 0 deleted"]);
     finish(on_file(&["get", "k", "--at=1h ago"]))
         .exits(2)
-        .prints(&["a file knows only revisions"]);
+        .prints(&["--db supports only revisions"]);
     fs::write(&file, &fs::read(&file).unwrap()[..9000]).unwrap();
     run(["keys", "top", &db]).exits(3).prints(&["snapshot.db"]);
 }

@@ -18,10 +18,10 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// What the keys begin with. Write \xNN for any byte, and \\ for a backslash. By default all keys.
+    /// The key prefix. Write \xNN for any byte, and \\ for a backslash. By default all keys.
     #[arg(id = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Only the key of exactly this name, and not all keys that begin with it.
+    /// Treat PREFIX as one exact key.
     #[arg(long, requires = "PREFIX")]
     single: bool,
     #[command(flatten)]

@@ -22,10 +22,10 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// What the keys begin with. Write \xNN for any byte, and \\ for a backslash. By default all keys.
+    /// The key prefix. Write \xNN for any byte, and \\ for a backslash. By default all keys.
     #[arg(id = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Only the key of exactly this name, and not all keys that begin with it.
+    /// Treat PREFIX as one exact key.
     #[arg(long, requires = "PREFIX")]
     single: bool,
     #[command(flatten)]
@@ -112,7 +112,7 @@ impl LogSink for Lines {
     fn finish(mut self, is_complete: bool) -> Result<Exit, CliError> {
         self.print_folded(None)?;
         self.log
-            .finish(is_complete.then_some("the backups have no such change of these keys"))
+            .finish(is_complete.then_some("the backups contain no matching change to these keys"))
     }
 }
 

@@ -53,7 +53,7 @@ pub(in crate::cli) async fn read(
         until: until?,
     };
     if ![RestoreTarget::Latest, span.until].contains(&span.since) && keys::precedes(span.until, span.since) {
-        return Err(CliError::Usage("--since lies after --until".to_owned()));
+        return Err(CliError::Usage("--since is later than --until".to_owned()));
     }
     let (read, sink) = match source {
         Source::File(file) => (of_file(&file, span, &query, &mut sink).await, sink),
@@ -134,7 +134,7 @@ impl LogPrinter {
         self.out.json(change)
     }
 
-    /// Prints a row of the table. `heading` and `rest` have the columns after the revision, and must be escaped.
+    /// Prints a row of the table. `heading` and `rest` contain the columns after the revision, and must be escaped.
     pub(in crate::cli) fn row(
         &mut self,
         heading: fmt::Arguments<'_>,
@@ -164,7 +164,7 @@ impl LogPrinter {
         self.out.line(format_args!("{}", terminal::escape(&text)))
     }
 
-    /// `if_empty` is said if the log has no change.
+    /// Prints `if_empty` if the log contains no change.
     pub(in crate::cli) fn finish(mut self, if_empty: Option<&str>) -> Result<Exit, CliError> {
         self.out.flush()?;
         if let Some(text) = if_empty.filter(|_| !self.has_changes) {

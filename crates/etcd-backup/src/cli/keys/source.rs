@@ -39,15 +39,16 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 pub(in crate::cli) struct SourceArgs {
     #[command(flatten)]
     store: StoreArgs,
-    /// Read a full snapshot, compressed and encrypted or not, from this file instead of a store.
+    /// Read a full snapshot from this file instead of a store. The file may be compressed or encrypted.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["provider", "timeline", "etcd_uid", "running_cluster"])]
     db: Option<PathBuf>,
-    /// Accept a file with a wrong SHA-256 or without one, such as the database of an etcd that doesn't run.
+    /// Accept a file with a wrong SHA-256 or without one, such as the database of a stopped etcd.
     #[arg(long, requires = "db")]
     skip_hash_check: bool,
     #[command(flatten)]
     timeline: TimelineArgs,
-    /// ID of the cluster that this Etcd runs. Its snapshots count as the Etcd's, whichever UID they have.
+    /// ID of the cluster that the Etcd currently runs. Snapshots of this cluster count as the Etcd's own, even if
+    /// they were stored under another UID.
     #[arg(long, value_name = "ID")]
     running_cluster: Option<String>,
     /// Folder for the uncompressed full snapshot and the selected keys.
@@ -62,10 +63,10 @@ pub(in crate::cli) struct SourceArgs {
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct PointsArgs {
-    /// A revision, a time, or the name of a snapshot.
+    /// The point to compare from: a revision, a time, or the name of a snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     pub(in crate::cli) from: Point,
-    /// The other point. By default the newest state.
+    /// The point to compare with. By default the newest state.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     to: Option<Point>,
 }
@@ -190,7 +191,7 @@ impl SnapshotFile {
             None => Ok(RestoreTarget::Latest),
             Some(Point::Revision(revision)) => Ok(RestoreTarget::Revision(*revision)),
             Some(point) => Err(CliError::Usage(format!(
-                "a file knows only revisions: give one instead of {point}"
+                "--db supports only revisions as points: give a revision instead of {point}"
             ))),
         }
     }
@@ -204,7 +205,7 @@ pub(in crate::cli) fn of_unknown_size(objects: Chain) -> RemoteChain {
     }
 }
 
-/// [`keys::caveats`] for a flag. Without one, the point is the newest state.
+/// [`keys::caveats`] for an optional point, which defaults to the newest state.
 pub(in crate::cli) fn caveats(
     backups: &Backups,
     point: Option<&Point>,

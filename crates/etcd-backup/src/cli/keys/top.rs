@@ -40,18 +40,20 @@ const PIPE_BYTES: usize = 1 << 20;
     .default_value(None)
     .env(None)
     .conflicts_with_all(["provider", "db", "at"])
-    .help("Client URLs of a running etcd, to read instead of a store. The most current member answers")))]
+    .help("Client URLs of a running etcd, to read instead of a store. The member with the highest revision is \
+         used")))]
 pub struct Args {
-    /// Only the keys that begin with this, by their next folder. Write \xNN for any byte, and \\ for a backslash.
+    /// Show only the keys with this prefix, grouped by their next path segment. Write \xNN for any byte, and \\ for a
+    /// backslash.
     #[arg(id = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: String,
     /// A revision, a time, or the name of a snapshot. By default the newest state.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     at: Option<Point>,
-    /// Rows of each list. By default as many as fit 30 lines.
+    /// Number of rows in each list. By default the whole output fits into 30 lines.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     limit: Option<u16>,
-    /// How long the writes to a running etcd are counted.
+    /// How long to count the writes to a running etcd.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = time_flags::duration)]
     sample: Duration,
     /// The quota to compare the database with.
@@ -67,7 +69,7 @@ pub struct Args {
 
 struct Reading {
     usages: Usages,
-    /// In which the recent writes were made. Zero if it isn't known.
+    /// The period in which the recent writes were made. Zero if it isn't known.
     window: Duration,
     caveats: Vec<String>,
 }
@@ -124,7 +126,8 @@ async fn read(args: &Args) -> Result<Reading, CliError> {
             let mut caveats = caveats(&backups, point, &plan, usages.revision);
             if usages.pages.is_none() && !plan.deltas.is_empty() {
                 caveats.push(format!(
-                    "the history is that of {full} and all later changes: etcd may have compacted it"
+                    "the history shown includes that of {full} and all later changes: etcd may have \
+                     compacted some of it since"
                 ));
             }
             let begin = plan.full.metadata().and_then(|metadata| metadata.state_time);

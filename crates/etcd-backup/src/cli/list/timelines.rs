@@ -28,7 +28,7 @@ pub(super) struct TimelineView {
     depth: usize,
 }
 
-/// The timelines, each after its parent. `fulls` has the time and the timeline of each full snapshot.
+/// The timelines, each after its parent. `fulls` contains the time and the timeline of each full snapshot.
 pub(super) fn tree(timelines: &[Timeline], fulls: &[(Timestamp, &str)]) -> Vec<TimelineView> {
     let mut ordered: Vec<_> = timelines.iter().collect();
     ordered.sort_by_key(|timeline| timeline.since);

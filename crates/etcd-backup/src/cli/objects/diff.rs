@@ -47,7 +47,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
             continue;
         };
         let [mut from, mut to] = [from, to].map(|version| Some(documents.decode_or_describe(&id, &version?)));
-        // The later version is compared with the earlier one before that is hidden.
+        // Order matters: the later version is compared with the earlier one, whose values must not be hidden yet.
         if let Some(to) = &mut to {
             documents.protect(to, from.as_ref());
         }

@@ -54,7 +54,8 @@ impl<'a> Documents<'a> {
         if !unknown_fields.is_empty() {
             let fields = Vec::from_iter(unknown_fields).join(", ");
             note(&format!(
-                "{id} has fields of a newer Kubernetes, which aren't shown, but which a restore keeps: {fields}"
+                "{id} contains fields from a newer Kubernetes version. They aren't shown here, but a \
+                 restore keeps them: {fields}"
             ));
         }
         view::convert_definition(&mut json);
@@ -70,7 +71,7 @@ impl<'a> Documents<'a> {
         Ok(json)
     }
 
-    /// Like [`Self::decode`], with a document that says why instead of an error.
+    /// Like [`Self::decode`], but on failure returns a placeholder document that states the cause.
     pub(super) fn decode_or_describe(&self, id: &ObjectId, version: &Version) -> Value {
         self.decode(id, version).unwrap_or_else(|cause| {
             let metadata = json!({"name": id.name, "namespace": id.namespace, "resourceVersion": version.mod_revision.to_string()});

@@ -97,7 +97,9 @@ fn print_list(
                 continue;
             };
             if view::has_ended(&id, &object) && selector.matches(&id) == Some(Match::Contained) {
-                note(&format!("{id} is left out: it has ended, and would run again"));
+                note(&format!(
+                    "{id} is left out: it has finished, and would run again if applied"
+                ));
                 continue;
             }
             view::make_portable(&id, &mut object);

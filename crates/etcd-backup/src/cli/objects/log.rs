@@ -77,7 +77,7 @@ impl LogSink for Lines {
 
     fn finish(self, is_complete: bool) -> Result<Exit, CliError> {
         let if_empty = format!(
-            "the backups have no such change of these objects{}",
+            "the backups contain no matching change to these objects{}",
             self.selector.near_names()
         );
         self.log.finish(is_complete.then_some(&if_empty))

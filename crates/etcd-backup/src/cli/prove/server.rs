@@ -105,7 +105,7 @@ impl<'a> Server<'a> {
             served = timeout(START_TIMEOUT, serves) => served.map_err(|error| self.not_started(&error))?,
             status = process.wait() => {
                 let status = status.map_err(CliError::io("wait for etcd"))?;
-                return Err(self.not_started(&format!("{status}; see the log, and check the limit of memory")));
+                return Err(self.not_started(&format!("{status}; see the log, and check the memory limit")));
             }
         }
         Ok((process, client))

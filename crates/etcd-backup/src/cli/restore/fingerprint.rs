@@ -9,8 +9,8 @@ use etcd_storage::object::RestoreTarget;
 use crate::{cli::error::CliError, restore::Plan};
 
 pub(super) fn of_plan(plan: &Plan) -> u32 {
-    // A point that the snapshots cover names the same state however many deltas have been stored since. Only the full
-    // snapshot has users and roles.
+    // If the snapshots cover the point, later deltas don't change the restored state. The full snapshot still
+    // matters, because users and roles come from it alone.
     let is_covered = match plan.target {
         RestoreTarget::Latest => false,
         RestoreTarget::Revision(_) => true,

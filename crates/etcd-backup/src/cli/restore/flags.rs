@@ -24,18 +24,19 @@ pub struct Args {
     pub(super) store: StoreArgs,
     #[command(flatten)]
     pub(in crate::cli) output: Output,
-    /// Restore a full snapshot, compressed and encrypted or not, from this file instead of a store. With --skip-hash-check also
-    /// the database of a data directory whose etcd doesn't run.
+    /// Restore a full snapshot from this file instead of a store. The file may be compressed or encrypted. With
+    /// --skip-hash-check, it may also be the database file of a stopped etcd.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["provider", "RestorePointArgs", "timeline", "fallback"])]
     pub(super) db: Option<PathBuf>,
     /// The data directory to create. It must be empty or missing.
     #[arg(long, short = 'd', required_unless_present = "to_snapshot")]
     data_dir: Option<PathBuf>,
-    /// For an etcd that runs with this flag: the folder to create for the write-ahead log. It must be empty or missing. With
-    /// --all-members, it gets a folder for each member. By default the log is in member/wal of the data directory.
+    /// The folder to create for the write-ahead log, if etcd runs with --wal-dir. It must be empty or missing. With
+    /// --all-members, each member gets a subfolder. By default the log is in member/wal of the data directory.
     #[arg(long, conflicts_with = "to_snapshot")]
     pub(super) wal_dir: Option<PathBuf>,
-    /// Create the data directories of all members of --initial-cluster, as folders of --data-dir with their names.
+    /// Create the data directories of all members of --initial-cluster, as subfolders of --data-dir that are named
+    /// after the members.
     #[arg(long, requires = "initial_cluster", conflicts_with = "name")]
     all_members: bool,
     /// Create one snapshot file in place of a data directory, for `etcdutl snapshot restore` or k3s.
@@ -58,21 +59,22 @@ pub struct Args {
     /// The structure of the database is still checked, but the values can't be.
     #[arg(long)]
     pub(super) skip_hash_check: bool,
-    /// Restore also if authentication was enabled only after the full snapshot. Anybody can read the data then.
+    /// Restore even if authentication was enabled after the full snapshot was taken. Authentication is then off in
+    /// the restored data, so anybody can read it.
     #[arg(long)]
     pub(super) without_authentication: bool,
-    /// Raise the revision by this number and mark all earlier revisions as compacted, so that watches and
-    /// caches notice the restore. The revision must stay below 2^62. The default takes it beyond all that clients can
-    /// have seen, and is the same for members that are restored one by one to the same point.
+    /// Raise the revision by this number and mark all earlier revisions as compacted, so that watches and caches
+    /// notice the restore. The revision must stay below 2^62. By default the revision is raised above any that
+    /// clients can have seen, and members that are restored separately to the same point get the same revision.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..=MAX_START_REVISION))]
     pub(super) bump_revision: Option<i64>,
     /// Don't raise the revision, and keep the history. Clients that resume a watch then miss changes without an error.
     #[arg(long, conflicts_with = "bump_revision")]
     pub(super) keep_revision: bool,
-    /// TTL of leases whose TTL is in no snapshot. By default 30 seconds.
+    /// The TTL to assume for leases whose TTL isn't recorded in any snapshot. By default 30 seconds.
     #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<i64, 1>)]
     pub(super) unknown_lease_ttl: Option<i64>,
-    /// Minor version of the etcd that will start from the data directory: 3.5, 3.6 or 3.7. By default that of
+    /// Minor version of the etcd that will start from the data directory: 3.5, 3.6 or 3.7. By default the version of
     /// the etcd that was backed up.
     #[arg(long, value_name = "VERSION")]
     pub(super) etcd_version: Option<MinorVersion>,
@@ -182,14 +184,14 @@ struct ClusterArgs {
     /// Name of the member.
     #[arg(long, default_value = "default")]
     name: String,
-    /// All members as NAME=URL,…; a member with several URLs occurs several times. By default only this
-    /// member.
+    /// All members as NAME=URL,…; repeat the name of a member that has several URLs. By default only this member.
     #[arg(long, value_name = "MEMBERS")]
     initial_cluster: Option<String>,
-    /// The IDs of the cluster and its members are derived from this token and the peer URLs. All members of
-    /// one restore need the same token, and no other cluster may have had it: otherwise members and clients
-    /// of the old cluster take the restored one for theirs. By default a new token; for one of several
-    /// members, one that is derived from what is restored.
+    /// The IDs of the cluster and its members are derived from this token and the peer URLs. All members of one
+    /// restore need the same token, and no other cluster may have used it: otherwise members and clients of the old
+    /// cluster mistake the restored cluster for their own. By default a new token is generated. If the command
+    /// restores one of several members, the default is derived from the restored snapshots, so that all members get
+    /// the same token.
     #[arg(long, value_name = "TOKEN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     initial_cluster_token: Option<String>,
     /// Peer URLs of this member.

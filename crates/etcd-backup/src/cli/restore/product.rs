@@ -133,7 +133,7 @@ fn append_hash(database: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// A temporary folder that only its owner can read, as etcd wants its own.
+/// A temporary folder that only its owner can read, as etcd expects of a data directory.
 pub(super) fn work_folder_in(parent: &Path) -> io::Result<TempDir> {
     tempfile::Builder::new()
         .prefix(".restore-")

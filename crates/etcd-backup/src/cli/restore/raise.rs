@@ -1,4 +1,4 @@
-//! By how much a restore from a store raises the revision, unless a flag says so.
+//! The default amount by which a restore from a store raises the revision.
 
 use etcd_storage::object::Chain;
 use snapstore::timeline::Timeline;
@@ -25,7 +25,8 @@ impl StoredRevisions {
             let seen = Some(self.highest);
             return revision_bump(chain, plan.target, plan.revision, plan.covered_until(), seen);
         }
-        // The members that were restored first may run and store backups already. A late one needs their revision.
+        // The members that were restored first may already be running and storing backups. A member that is restored
+        // later needs the same revision that they started with, so ignore their backups.
         let seen = if self.has_backups_of(new) {
             let others = self.timelines.iter().filter(|timeline| !is_of(timeline, new));
             let ends = others.filter_map(|timeline| Some(timeline.newest.as_ref()?.last_revision));
@@ -36,11 +37,13 @@ impl StoredRevisions {
         common_bump(chain, plan.target, plan.revision, seen)
     }
 
-    /// Nothing tells a late member from the first one of a restore that is repeated with the same token.
+    /// Warns about an ambiguity: this may be a late member of an earlier restore, or the first member of a new
+    /// restore that reuses the token.
     pub(super) fn note(&self, new: &RestoredCluster) -> Option<String> {
         self.has_backups_of(new).then(|| {
-            "the store has backups of a cluster with this ID, to which this member now belongs. To make a new cluster, \
-             restore all members with a new --initial-cluster-token"
+            "the store already contains backups of a cluster with this ID, so this member belongs to that \
+             cluster. To create a new cluster instead, restore all members with a new \
+             --initial-cluster-token"
                 .to_owned()
         })
     }

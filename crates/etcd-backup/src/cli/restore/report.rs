@@ -115,7 +115,8 @@ impl Made {
         }
     }
 
-    /// Also speaks up without `--wal-dir`: an etcd that finds its old log beside the new data panics, or applies no writes.
+    /// Prints a warning if `--wal-dir` wasn't given: an etcd that finds its old log beside the new data panics, or
+    /// applies no writes.
     fn write_log(&self, out: &mut dyn Write) -> io::Result<()> {
         let (wal_dir, each) = match self {
             Self::Member { wal_dir, .. } => (wal_dir, ""),
@@ -123,10 +124,15 @@ impl Made {
             Self::Snapshot { .. } => return Ok(()),
         };
         match wal_dir {
-            Some(folder) => writeln!(out, "log for etcd's --wal-dir in {}{each}", folder.display()),
+            Some(folder) => writeln!(
+                out,
+                "Write-ahead log for etcd's --wal-dir: {}{each}",
+                folder.display()
+            ),
             None => writeln!(
                 out,
-                "log in {DEFAULT_WAL_DIR}: if etcd runs with --wal-dir, it must replace that folder"
+                "The write-ahead log is in {DEFAULT_WAL_DIR}. If etcd runs with --wal-dir, replace that \
+                 folder with this log"
             ),
         }
     }
@@ -139,7 +145,10 @@ impl Made {
                 initial_cluster_token: token,
                 ..
             } => {
-                writeln!(out, "cluster {cluster_id}, member {member_id}, token {token}")
+                writeln!(
+                    out,
+                    "Cluster ID {cluster_id}, member ID {member_id}, token {token}"
+                )
             }
             Self::AllMembers {
                 cluster_id,
@@ -147,11 +156,11 @@ impl Made {
                 initial_cluster_token: token,
                 ..
             } => {
-                writeln!(out, "cluster {cluster_id}, token {token}")?;
+                writeln!(out, "Cluster ID {cluster_id}, token {token}")?;
                 members.iter().try_for_each(|member| {
                     writeln!(
                         out,
-                        "member {} in {}",
+                        "Member {} is in {}",
                         member.member_id,
                         member.data_dir.display()
                     )
@@ -220,18 +229,22 @@ impl RestoreReport {
 
 impl Report for RestoreReport {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let (dir, size) = (self.made.path().display(), HumanBytes(self.db_size));
+        let (path, size) = (self.made.path(), HumanBytes(self.db_size));
+        // A bare name like `restored` wouldn't be recognized as a path in the sentence.
+        let is_bare = path.is_relative() && !path.starts_with(".") && !path.starts_with("..");
+        let dir = format!("{}{}", if is_bare { "./" } else { "" }, path.display());
         let (from, to) = (self.data_revision, self.revision);
         let raised = if to > from {
-            format!(", raised to {to}")
+            format!(", and raised the revision to {to}")
         } else {
             String::new()
         };
-        writeln!(out, "restored {dir} at revision {from}{raised} ({size})")?;
+        writeln!(out, "Restored revision {from} into {dir} ({size}){raised}")?;
         self.made.write_cluster(out)?;
         self.made.write_log(out)?;
         let base = self.snapshots.first().map_or("", String::as_str);
-        writeln!(out, "from {base} and {} deltas", self.snapshots.len() - 1)?;
+        let deltas = terminal::counted(self.snapshots.len() - 1, "delta snapshot");
+        writeln!(out, "Source: {base} and {deltas}")?;
         for snapshot in &self.left_out {
             writeln!(out, "left out: {snapshot}")?;
         }
@@ -253,11 +266,12 @@ impl Report for RestoreReport {
         if kept + created + unknown_count > 0 {
             writeln!(
                 out,
-                "leases: {kept} kept, {created} made, {unknown_count} of unknown time to live"
+                "Leases: {kept} from the full snapshot, {created} from the deltas, {unknown_count} with an \
+                 unknown TTL"
             )?;
         }
         if self.alarms_dropped > 0 {
-            writeln!(out, "alarms dropped: {}", self.alarms_dropped)?;
+            writeln!(out, "Alarms cleared: {}", self.alarms_dropped)?;
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! `--wal-dir`: moves the write-ahead logs out of restored data directories, for an etcd that runs with that flag.
 //!
-//! The folder is often on another disk, so the logs are copied beside it, compared, and then get its name. A rename never
-//! replaces a folder that has files. Until it has succeeded, each data directory is complete with its own log.
+//! The folder is often on another disk, so the logs are copied to a temporary folder beside it and compared with the
+//! originals, and that folder is then renamed. A rename never replaces a folder that contains files. Until the rename
+//! has succeeded, each data directory is complete with its own log.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -25,7 +26,7 @@ pub(super) struct WalDir(PathBuf);
 impl WalDir {
     /// Fails if the folder can't take the logs. Creates nothing, because it may lie in `data_dir`, which must stay empty.
     pub(super) fn check(folder: &Path, data_dir: &Path) -> Result<Self, CliError> {
-        let failed = || CliError::io(format!("restore the log into {}", folder.display()));
+        let failed = || CliError::io(format!("restore the write-ahead log into {}", folder.display()));
         let folder = resolve(folder).map_err(failed())?;
         if resolve(data_dir).map_err(failed())?.starts_with(&folder) {
             return Err(CliError::Usage(
@@ -36,10 +37,10 @@ impl WalDir {
         Ok(Self(folder))
     }
 
-    /// Moves the logs of a finished product here. Blocks.
+    /// Moves the logs of the restored data directories here. Blocks.
     pub(super) fn take_logs(&self, logs: &[Log]) -> Result<(), CliError> {
         let action = format!(
-            "the data is restored, but its log must still be moved from {DEFAULT_WAL_DIR} to {}",
+            "the data is restored, but its write-ahead log must still be moved from {DEFAULT_WAL_DIR} to {}",
             self.0.display()
         );
         self.move_logs(logs).map_err(CliError::io(action))
@@ -118,7 +119,7 @@ fn copy_verified(source: &Path, target: &Path) -> io::Result<()> {
         io::copy(&mut File::open(&original)?, &mut file)?;
         file.sync_all()?;
         if fs::read(&copy)? != fs::read(&original)? {
-            return Err(io::Error::other("the copy differs from the log"));
+            return Err(io::Error::other("the copy differs from the original"));
         }
     }
     sync_folder(&File::open(target)?)

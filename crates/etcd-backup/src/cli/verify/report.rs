@@ -133,10 +133,13 @@ impl NewestState {
                     .map(|snapshot| snapshot.object.as_str())
                     .collect();
                 let left_out = left_out.join(", ");
-                format!("the newest state can be restored, revision {revision}, without {left_out}: no revision is lost")
+                format!(
+                    "the newest state can be restored, revision {revision}, without {left_out}: no revision is lost"
+                )
             }
             (None, None) => {
-                "whether the newest state can be restored isn't known: not every snapshot on the way could be read"
+                "it isn't known whether the newest state can be restored: some of the snapshots that it \
+                 needs couldn't be read"
                     .to_owned()
             }
         }

@@ -67,7 +67,7 @@ fn etcd_is_filled_by_large_values_by_one_hot_key_and_by_free_pages() {
         etcd.put(&small, b"v", 0);
         etcd.put(&large, &VALUE, 0);
     }
-    let report = check(&mut etcd, "Live values, 100% of which from /registry/secrets/");
+    let report = check(&mut etcd, "Live values (100% in /registry/secrets/)");
     assert_eq!(
         (&report["total"]["liveBytes"], &report["prefixCount"]),
         (&json!(live_bytes), &json!(11))
@@ -83,7 +83,7 @@ fn etcd_is_filled_by_large_values_by_one_hot_key_and_by_free_pages() {
         "/v3/maintenance/alarm",
         &json!({"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": member}),
     );
-    let report = check(&mut etcd, "History, 100% of which from /registry/leases/shop/hot");
+    let report = check(&mut etcd, "History (100% in /registry/leases/shop/hot)");
     assert_eq!(report["mostRewrittenKeys"][0]["versions"], 100);
     etcd.etcdctl(&["alarm", "disarm"]);
 

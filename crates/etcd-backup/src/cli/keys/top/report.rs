@@ -151,8 +151,8 @@ impl TopReport {
             )?;
         }
         let name = match self.prefix_count - self.prefixes.len() {
-            0 => "all".to_owned(),
-            more => format!("all, with {more} more"),
+            0 => "total".to_owned(),
+            more => format!("total, including {more} not shown"),
         };
         let keys = HumanCount(self.total.keys).to_string();
         writeln!(out, "{name:NAME_COLUMNS$} {keys:>9} {}", self.total.columns())
@@ -196,28 +196,27 @@ impl Database {
         let bar = bar(&parts, whole, WIDE_BAR_COLUMNS);
         writeln!(
             out,
-            "Database  {bar}  {}{}",
+            "Database     {bar}  {}{}",
             HumanBytes(self.size),
             of_quota.unwrap_or_default()
         )?;
         let [live, history, free, both] = [live, history, free, history + free].map(HumanBytes);
         writeln!(
             out,
-            "          {LIVE} live {live}   {HISTORY} history {history}   {FREE} free pages {free}"
+            "             {LIVE} live {live}   {HISTORY} history {history}   {FREE} free pages {free}"
         )?;
         let cause = match self.cause {
             Cause::LiveValues => "Live values",
             Cause::History => "History",
-            Cause::FreePages => "Free pages, which compactions have left",
+            Cause::FreePages => "Free pages, left behind by compactions",
         };
         let culprit = self.culprit.as_ref();
-        let culprit = culprit.map(|Culprit { name, percent }| {
-            format!(", {percent}% of which from {}", shortened(name, KEY_COLUMNS))
-        });
-        writeln!(out, "Cause     {cause}{}", culprit.unwrap_or_default())?;
+        let culprit = culprit
+            .map(|Culprit { name, percent }| format!(" ({percent}% in {})", shortened(name, KEY_COLUMNS)));
+        writeln!(out, "Cause        {cause}{}", culprit.unwrap_or_default())?;
         writeln!(
             out,
-            "To win    {free} by defragmenting, about {both} by compacting first"
+            "Reclaimable  {free} by defragmenting, or about {both} by compacting the history first"
         )
     }
 }
@@ -227,8 +226,13 @@ impl Report for TopReport {
         let window = self
             .window_seconds
             .map(|seconds| HumanDuration(Duration::from_secs_f64(seconds)));
-        let window = window.map(|window| format!(", with the writes of the last {window}"));
-        writeln!(out, "Revision  {}{}", self.revision, window.unwrap_or_default())?;
+        let window = window.map(|window| format!(", writes counted over the last {window}"));
+        writeln!(
+            out,
+            "Revision     {}{}",
+            self.revision,
+            window.unwrap_or_default()
+        )?;
         self.database
             .iter()
             .try_for_each(|database| database.table(out))?;
