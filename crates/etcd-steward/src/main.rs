@@ -2,6 +2,7 @@
 
 use std::{
     env,
+    fmt::Write as _,
     os::unix::process::CommandExt as _,
     process::{self, ExitCode},
     time::Duration,
@@ -18,7 +19,7 @@ use etcd_steward::{
 use service::error_chain;
 
 const ENVIRONMENT_AND_EXIT_CODES: &str = "\
-Credentials of a store (with the prefix SOURCE_ for the source of a copy):
+Environment variables with the store's credentials (add the prefix SOURCE_ for the source of a copy):
   S3     AWS_APPLICATION_CREDENTIALS names a folder with the keys of the store's Secret as files, or
          AWS_APPLICATION_CREDENTIALS_JSON one JSON file. Otherwise, AWS's usual variables and identities apply.
   ABS    AZURE_APPLICATION_CREDENTIALS, in the same two forms
@@ -28,19 +29,36 @@ Credentials of a store (with the prefix SOURCE_ for the source of a copy):
   GCS    GOOGLE_APPLICATION_CREDENTIALS names the file.
   ECS    ECS_ENDPOINT, ECS_ACCESS_KEY_ID, ECS_SECRET_ACCESS_KEY, ECS_DISABLE_SSL, ECS_INSECURE_SKIP_VERIFY
 
-The commands for backups log to standard error, at the level in DRUID_LOG_FILTER (default: warn).
+The backup commands log to standard error, at the level in DRUID_LOG_FILTER (default: warn).
 
 Exit codes:
   0  success, or stopped on request
-  1  failed: the store, etcd or the disk refused, or the backups lack the requested data
+  1  failed: an error of the store, etcd or the disk, or the backups lack the requested data
   2  wrong usage, or an invalid configuration of the store
   3  backups or a database are damaged, or have gaps
   4  only in Druid's Jobs, in place of 1: another attempt would fail too";
 
-/// Looks after one member of an etcd cluster: its data directory, membership, status, backups and
-/// maintenance.
+/// The commands that only Druid's pods run. They are hidden from the main list, and have a list of their own.
+const POD_COMMANDS: [&str; 3] = ["serve", "install", "own"];
+
+/// clap has headings for flags, but not for commands.
+fn help_template() -> String {
+    let root = Command::augment_subcommands(clap::Command::new("etcd-steward"));
+    let mut for_pods = String::new();
+    for command in POD_COMMANDS.iter().filter_map(|name| root.find_subcommand(name)) {
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        let _ = writeln!(for_pods, "  {:10}{about}", command.get_name());
+    }
+    format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\nCommands:\n{{subcommands}}\n\n\
+         Commands for pods:\n{for_pods}\nOptions:\n{{options}}{{after-help}}"
+    )
+}
+
+/// Backs up and restores etcd, and inspects backups. In Druid's pods, it is the sidecar that manages one etcd member.
 #[derive(Debug, Parser)]
 #[command(name = "etcd-steward", version, after_long_help = ENVIRONMENT_AND_EXIT_CODES)]
+#[command(help_template = help_template())]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -48,25 +66,28 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Give folders to the user that the steward runs as.
-    Own(chown::Args),
-    /// Look after the member. The sidecar.
-    Serve(Box<config::Args>),
-    /// Copy this program to a folder, to run `prove` in etcd's image.
-    Install(install::Args),
+    /// Back up any running etcd continuously, or take one full snapshot of it.
+    Snapshot(Box<standalone::snapshot::Args>),
     #[command(flatten)]
     Backups(Box<cli::Command>),
-    /// Show what fills the database, what has changed when, and earlier values, or put keys back.
+    /// Show which keys fill the database, when keys changed and their earlier values, or restore keys.
     #[command(subcommand)]
     Keys(standalone::keys::Verb),
-    /// Show who has changed Kubernetes' objects and what they were, or undelete them.
+    /// Show who changed Kubernetes objects and their earlier versions, or restore deleted objects.
     #[command(subcommand)]
     Objects(standalone::keys::VerbForObjects),
+    /// Run as the sidecar that manages a member's data directory, membership, status, backups and maintenance.
+    #[command(hide = true)]
+    Serve(Box<config::Args>),
+    /// Copy this program to a folder, so that `prove` can run in etcd's image.
+    #[command(hide = true)]
+    Install(install::Args),
+    /// Change the owner of folders to the user that the steward runs as.
+    #[command(hide = true)]
+    Own(chown::Args),
     /// Print the names of the keys in this steward's last restore of keys, for druidctl.
     #[command(hide = true)]
     KeyNames(key_restore::names::Args),
-    /// Back up any running etcd continuously, or take one full snapshot of it.
-    Snapshot(Box<standalone::snapshot::Args>),
 }
 
 fn main() -> ExitCode {
