@@ -79,7 +79,7 @@ impl Etcd {
         let pid = child
             .id()
             .and_then(|pid| i32::try_from(pid).ok())
-            .ok_or_else(|| io::Error::other("etcd ended at once"))?;
+            .ok_or_else(|| io::Error::other("etcd exited immediately"))?;
         info!(pid, config_hash, "etcd started");
         Ok(Self {
             child,
@@ -114,7 +114,7 @@ impl Etcd {
                 }
             }
         };
-        error!(%status, hung = self.hung, "etcd ended by itself");
+        error!(%status, hung = self.hung, "etcd exited unexpectedly");
         Ok(self.record(status, false))
     }
 

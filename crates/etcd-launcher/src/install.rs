@@ -22,7 +22,7 @@ pub struct Args {
     /// Also copy this image's trusted CAs, if it has any, to this folder.
     #[arg(long, value_name = "FOLDER")]
     ca_folder: Option<PathBuf>,
-    /// Also copy this hosts file to `hosts` in the folder, for the steward to add to.
+    /// Also copy this hosts file to `hosts` in the folder, so that the steward can add entries.
     #[arg(long, value_name = "FILE")]
     hosts: Option<PathBuf>,
 }
@@ -41,8 +41,7 @@ pub fn run(args: &Args, name: &str) -> anyhow::Result<()> {
             .and_then(|text| fs::write(args.folder.join("hosts"), text + HOSTS_MARKER))
             .with_context(|| format!("copy {} to {}", hosts.display(), args.folder.display()))?;
     }
-    copy_to(&args.folder.join(name))
-        .with_context(|| format!("install the launcher in {}", args.folder.display()))
+    copy_to(&args.folder.join(name)).with_context(|| format!("install {name} in {}", args.folder.display()))
 }
 
 fn copy_to(program: &Path) -> io::Result<()> {

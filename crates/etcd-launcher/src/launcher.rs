@@ -51,19 +51,19 @@ pub struct Args {
     /// The etcd binary; looked up in PATH.
     #[arg(long, default_value = "etcd")]
     pub etcd: PathBuf,
-    /// The data volume, for the exit record.
+    /// The data volume, on which the launcher records how etcd exited.
     #[arg(long)]
     pub volume: PathBuf,
-    /// Address of the probes.
+    /// Address at which the launcher answers the kubelet's probes.
     #[arg(long)]
     pub listen: SocketAddr,
     /// Address at which etcd serves health and metrics in plain HTTP.
     #[arg(long)]
     pub etcd_health: SocketAddr,
-    /// Seconds that etcd may take to stop. Less than the pod's grace period.
+    /// Seconds that etcd may take to stop. Must be less than the pod's grace period.
     #[arg(long, default_value_t = 25)]
     pub grace: u64,
-    /// Seconds for which etcd may neither answer nor work before it is restarted.
+    /// Restart etcd after it has neither answered nor shown any activity for this many seconds.
     #[arg(long, default_value_t = HANG_TIMEOUT_SECONDS, value_parser = clap::value_parser!(u64).range(1..))]
     pub hang_timeout: u64,
 }
@@ -156,7 +156,7 @@ impl Launcher {
             warn!(
                 reason = status.message(),
                 running = self.etcd.is_some(),
-                "the steward is gone, waiting for it"
+                "lost the connection to the steward, waiting to reconnect"
             );
         }
     }
@@ -243,7 +243,7 @@ impl Launcher {
                 command = commands.message() => match command {
                     Ok(Some(RunResponse { command: Some(command) })) => self.execute(command).await?,
                     Ok(Some(RunResponse { command: None })) => None,
-                    Ok(None) => return Ok(tonic::Status::cancelled("it ended the session")),
+                    Ok(None) => return Ok(tonic::Status::cancelled("the steward ended the session")),
                     Err(status) => return Ok(status),
                 },
             };

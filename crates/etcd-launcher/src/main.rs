@@ -6,7 +6,7 @@ use clap::{Parser, Subcommand};
 use etcd_launcher::{install, launcher, preflight};
 use tracing::level_filters::LevelFilter;
 
-/// Runs etcd as the steward beside it asks, and answers the probes of the etcd container.
+/// Starts and stops etcd at the request of the steward in the same pod, and answers the probes of the etcd container.
 #[derive(Debug, Parser)]
 #[command(name = "etcd-launcher", version)]
 struct Cli {
@@ -18,11 +18,11 @@ struct Cli {
 enum Command {
     /// Copy this program to a folder that the etcd container shares.
     Install(install::Args),
-    /// Run etcd as the steward beside it asks. The entry point of the etcd container.
+    /// Start and stop etcd at the steward's request. This is the entry point of the etcd container.
     Run(launcher::Args),
     /// Start an etcd without data or peers, to see whether it accepts its options.
     Preflight(preflight::Args),
-    /// Do nothing for a time. It keeps the pods of druidctl running, whose images have no `sleep`.
+    /// Sleep for some seconds. This keeps druidctl's pods running, because their images contain no `sleep`.
     Sleep { seconds: u64 },
 }
 

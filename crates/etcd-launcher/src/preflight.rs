@@ -31,7 +31,7 @@ pub struct Args {
     /// The folder in which etcd gets a temporary data directory.
     #[arg(long)]
     folder: PathBuf,
-    /// Where etcd is to serve its health checks.
+    /// Address at which etcd serves its health checks.
     #[arg(long)]
     etcd_health: SocketAddr,
 }

@@ -51,7 +51,7 @@ async fn ready(State(probes): State<Probes>, headers: HeaderMap) -> (StatusCode,
     let agent = headers.get(USER_AGENT);
     probes.endpoint.send_modify(|endpoint| {
         if endpoint.is_withdrawn {
-            let text = "clients are moved to other members\n";
+            let text = "clients are being moved to other members\n";
             answer = (StatusCode::SERVICE_UNAVAILABLE, text.to_owned());
         }
         // Only the kubelet's own probes count towards its failure threshold.
@@ -65,7 +65,7 @@ async fn ready(State(probes): State<Probes>, headers: HeaderMap) -> (StatusCode,
 /// Asks etcd, which makes a linearizable read.
 async fn etcd_ready(probes: &Probes) -> (StatusCode, String) {
     if !*probes.running.borrow() {
-        return (StatusCode::SERVICE_UNAVAILABLE, "etcd doesn't run\n".to_owned());
+        return (StatusCode::SERVICE_UNAVAILABLE, "etcd isn't running\n".to_owned());
     }
     match timeout(PROBE_TIMEOUT, get_status(probes.etcd, "/readyz")).await {
         Ok(Ok(status)) if status.is_success() => (StatusCode::OK, "ok\n".to_owned()),

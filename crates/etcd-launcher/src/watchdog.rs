@@ -66,7 +66,7 @@ impl Watchdog {
                 () = idle_for(self.timeout, || Activity::of(pid)) => break,
             }
         }
-        error!(timeout = ?self.timeout, "etcd hangs: ending it, with its goroutines in the log");
+        error!(timeout = ?self.timeout, "etcd hangs: terminating it with a goroutine dump in the log");
         // On SIGQUIT, Go writes all goroutines and exits. A stopped process gets that signal only when it continues.
         let _ = signals.send(Signal::SIGQUIT);
         let _ = signals.send(Signal::SIGCONT);

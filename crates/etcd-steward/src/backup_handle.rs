@@ -74,7 +74,7 @@ pub struct BackupHandle {
     pub state: watch::Receiver<BackupState>,
     /// The channel to the snapshotter. It is `Some` while this steward owns the backups.
     pub(crate) requests: watch::Receiver<Option<mpsc::Sender<SnapshotRequest>>>,
-    /// Makes the backup owner list the store before its time.
+    /// Makes the backup owner list the store earlier than scheduled.
     pub(crate) listing_due: Arc<Notify>,
 }
 

@@ -393,11 +393,14 @@ impl Bootstrap {
 
     /// Publishes a Warning that stale data is replaced. That data passes every check, so users need an explanation.
     async fn publish_stale_data(&self, observation: &Observation) {
-        let message = "an earlier state of this member's volume was put back, or the end of its log is lost: \
-         the member is removed from the cluster, and rejoins. The old data is moved aside, and kept until \
-         the member votes again";
+        let message = "this member's volume was reverted to an earlier state, or the end of its Raft log is lost: the \
+             member is removed from the cluster, and rejoins. The old data is moved aside, and kept until \
+             the member votes again";
         let note = with_notes(&message, observation);
-        warn!(reason = reason::DATA_BEHIND, note, "the data is given up");
+        warn!(
+            reason = reason::DATA_BEHIND,
+            note, "replacing this member's outdated data"
+        );
         self.context
             .kubernetes
             .warning_event("Initialize", reason::DATA_BEHIND, &note)
@@ -437,7 +440,7 @@ fn describe_data_loss(observation: &Observation) -> Option<String> {
         let uncovered = members.and_then(|members| members.records.describe_uncovered());
         let uncovered = uncovered
             .as_deref()
-            .unwrap_or("how many revisions were uncovered isn't known");
+            .unwrap_or("the number of revisions missing from the backups is unknown");
         format!("no member of this cluster has data left, so its backups are restored: {uncovered}")
     })
 }

@@ -8,10 +8,10 @@ use anyhow::Context as _;
 /// Flags of `own`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Folders to give away.
+    /// Folders whose owner is changed.
     #[arg(required = true)]
     folders: Vec<PathBuf>,
-    /// ID of the user and group that get them.
+    /// Numeric ID of the new owner, used for both the user and the group.
     #[arg(long)]
     user: u32,
 }
@@ -20,7 +20,7 @@ pub struct Args {
 pub fn run(args: &Args) -> anyhow::Result<()> {
     for folder in &args.folders {
         file_system::unless_fixed_by_mount(chown(folder, Some(args.user), Some(args.user)))
-            .with_context(|| format!("give {} to user {}", folder.display(), args.user))?;
+            .with_context(|| format!("change the owner of {} to user {}", folder.display(), args.user))?;
     }
     Ok(())
 }

@@ -36,13 +36,13 @@ pub struct Args {
     /// Name of the pod, which determines which member this is.
     #[arg(long, env = POD_NAME_ENV)]
     pub pod_name: String,
-    /// ID of the pod's template. Files in the folder whose names begin with it take the place of the others.
+    /// ID of the pod's template. Configuration files whose names begin with this ID replace those without it.
     #[arg(long, env = POD_TEMPLATE_ENV)]
     pub pod_template_id: Option<String>,
-    /// Name of the Secret that the pod has for the store.
+    /// Name of the store's Secret that is mounted in the pod.
     #[arg(long, env = STORE_SECRET_ENV)]
     pub store_secret: Option<String>,
-    /// The backups that a new cluster begins with.
+    /// The backups that a new cluster is restored from.
     // The etcd-controller of 0.5.0 passes a file under the alias.
     #[arg(long, alias = "restore-from-file", env = "DRUID_RESTORE_FROM", value_name = "JSON", value_parser = from_json::<Box<RestoreSourceConfig>>)]
     pub restore_from: Option<Box<RestoreSourceConfig>>,
@@ -52,7 +52,7 @@ pub struct Args {
     /// The data volume.
     #[arg(long, default_value = path::DATA)]
     pub volume: PathBuf,
-    /// etcd's data directory on it.
+    /// etcd's data directory on the data volume.
     #[arg(long, default_value = path::DATA_DIR)]
     pub data_dir: PathBuf,
     /// Scratch space for snapshots.
@@ -64,16 +64,16 @@ pub struct Args {
     /// The size limit of the scratch space in bytes, beyond which the pod is evicted.
     #[arg(long, env = SCRATCH_SIZE_LIMIT_ENV)]
     pub scratch_size_limit: Option<u64>,
-    /// Folder with the keys of age that encrypt and decrypt snapshots.
+    /// Folder with the age keys that encrypt and decrypt snapshots.
     #[arg(long, env = "SNAPSHOT_ENCRYPTION_KEYS", value_name = "PATH")]
     pub encryption_keys: Option<PathBuf>,
-    /// Folder with the keys of age that decrypt the backups that a new cluster begins with.
+    /// Folder with the age keys that decrypt the backups of --restore-from.
     #[arg(long, env = "SOURCE_SNAPSHOT_ENCRYPTION_KEYS", value_name = "PATH")]
     pub source_encryption_keys: Option<PathBuf>,
-    /// Read no snapshot that is far larger than the quota.
+    /// Refuse to read snapshots that are far larger than etcd's quota.
     #[arg(long, env = STRICT_RESTORES_ENV)]
     pub strict_restores: bool,
-    /// Switch etcd's JSON gateway on if clients have TLS, so that etcd finishes their requests when it stops.
+    /// Enable etcd's JSON gateway if clients use TLS, so that etcd finishes their requests when it stops.
     #[arg(long, env = GATEWAY_WITH_TLS_ENV)]
     pub gateway_with_tls: bool,
     /// Socket for the launcher, in the folder that it shares with the steward.
@@ -85,7 +85,7 @@ pub struct Args {
     /// Folder with etcd's certificates.
     #[arg(long, default_value = path::ETCD_TLS)]
     pub etcd_tls: PathBuf,
-    /// Folder with the certificate for calls of etcd.
+    /// Folder with the client certificate for connections to etcd.
     #[arg(long, default_value = path::CLIENT_TLS)]
     pub client_tls: PathBuf,
     /// Folder with the steward's certificates.
@@ -94,13 +94,13 @@ pub struct Args {
     /// Address of the API; its port is that of spec.backup.port unless given here.
     #[arg(long)]
     pub listen: Option<SocketAddr>,
-    /// Address of health and metrics, plain HTTP.
+    /// Address for health checks and metrics, in plain HTTP.
     #[arg(long, default_value_t = SocketAddr::from(([0, 0, 0, 0], port::STEWARD_HEALTH)))]
     pub listen_health: SocketAddr,
     /// Serve the API without TLS. Only on a loopback address, for tests.
     #[arg(long)]
     pub insecure_api: bool,
-    /// `json` or `text`.
+    /// Format of the logs: `json` or `text`.
     #[arg(long, env = "DRUID_LOG_FORMAT", default_value = "json")]
     pub log_format: String,
     /// Filter directives for logs.
@@ -123,7 +123,7 @@ pub enum ConfigError {
     #[error("{path}: {message}")]
     Parse { path: PathBuf, message: String },
     /// The cluster has no member in this pod. Holds the pods of its members.
-    #[error("pod {pod} is none of the Etcd's members: {members:?}")]
+    #[error("pod {pod} isn't one of the Etcd's members: {members:?}")]
     NoMember { pod: String, members: Vec<String> },
 }
 

@@ -96,7 +96,7 @@ pub struct Adjustments<'a> {
     pub known_peer_urls: &'a [String],
     /// With TLS, etcd finishes its requests at a stop only if it serves the JSON gateway.
     pub gateway_with_tls: bool,
-    /// Of the etcd that is about to start.
+    /// The version of the etcd that is about to start.
     pub version: Option<api::etcd_version::EtcdVersion>,
 }
 

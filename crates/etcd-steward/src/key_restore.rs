@@ -82,7 +82,7 @@ pub struct KeyRestore {
     pub start_revision: i64,
 }
 
-/// What a preview has read from the backups. A caller that keeps it for the consent spares a second reading of the chain.
+/// What a preview has read from the backups. A caller that keeps it for the approved run avoids reading the chain twice.
 #[derive(Default)]
 #[expect(missing_debug_implementations, reason = "it contains the values of keys")]
 pub struct ReadKeys(Option<Source>);
@@ -165,9 +165,9 @@ impl KeyRestore {
 
     /// The rules that lead to the keys.
     ///
-    /// A preview that would give values up waits for the writes from before a time that the backups don't reach yet. With a
-    /// consent, a time is replaced by its timeline and by the revision of the preview, so that snapshots stored since then
-    /// can't change the keys.
+    /// A preview that would overwrite or delete values waits for the writes from before a time that the backups don't
+    /// reach yet. With a consent, a time is replaced by its timeline and by the revision of the preview, so that
+    /// snapshots stored since then can't change the keys.
     async fn rules(&self, live: &LiveKeys<'_>) -> Result<Rules, KeyRestoreError> {
         let mut rules = self.site.rules(self.point.clone()).await?;
         rules.timeline.clone_from(&self.timeline);
@@ -232,7 +232,7 @@ impl<'a> Pass<'a> {
                 self.deleted_entries += usize::from(self.deletions.contains(&entry.key));
                 report.add(entry, verdict);
             }
-            let message = format!("has compared {} keys", report.keys());
+            let message = format!("compared {}", terminal::counted(report.keys(), "key"));
             self.progress.report(&message, report.keys(), 0, "keys");
         }
         Ok(report)
@@ -266,7 +266,7 @@ impl<'a> Pass<'a> {
                 pending.push(entry);
             }
             self.progress
-                .report("writes the keys", report.keys(), total, "keys");
+                .report("writing the keys", report.keys(), total, "keys");
         }
         let last = pending.into_entries();
         if !last.is_empty() {

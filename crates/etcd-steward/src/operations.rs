@@ -39,7 +39,7 @@ impl OperationFailure {
     fn panicked() -> Self {
         Self {
             reason: "Panicked".to_owned(),
-            message: "a fault in the steward itself ended it: see its log".to_owned(),
+            message: "an internal error of the steward ended the operation: see the steward's log".to_owned(),
             retryable: false,
         }
     }

@@ -242,7 +242,10 @@ impl Rollout {
                 return Ok(false);
             }
         }
-        info!("the member has had no vote for long: its restart needs nobody's agreement");
+        info!(
+            "the member hasn't been voting for a long time, so it restarts without waiting for the other \
+             members"
+        );
         self.report_restarting(Cause::Configuration);
         Ok(true)
     }

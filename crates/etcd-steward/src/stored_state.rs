@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 
 use crate::etcd::{CALL_TIMEOUT, EtcdError, call_on_keys, session::Session, target::Target};
 
-/// One read compares so many keys, or the first ones that have so many bytes.
+/// One read compares at most this many keys, and stops earlier at this many bytes.
 const PAGE_KEYS: usize = 512;
 const PAGE_BYTES: usize = 2 << 20;
 /// The bytes of an answer that aren't keys or values.

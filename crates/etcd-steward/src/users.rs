@@ -64,10 +64,11 @@ pub enum UsersError {
     /// The stewards' user isn't repaired, because the stewards of another Etcd in the cluster may depend on its
     /// password.
     #[error(
-        "Druid's user isn't made while the cluster has voters that aren't this Etcd's: correct spec.etcd.authSecretRef"
+        "Druid's user isn't created while the cluster has voters that aren't this Etcd's: correct \
+         spec.etcd.authSecretRef"
     )]
     ForeignVoters,
-    #[error("make Druid's user through etcd's port for peers")]
+    #[error("create Druid's user through etcd's peer port")]
     Unlock(#[source] io::Error),
 }
 

@@ -155,7 +155,7 @@ pub fn settle_swap(data_dir: &Path) -> Result<(), VolumeError> {
     } else {
         restored_path(data_dir)
     };
-    info!(to = %place.display(), "moving the restored data of an interrupted swap");
+    info!(to = %place.display(), "moving restored data into place after an interruption");
     remove(&place)?;
     fs::rename(&incoming, &place).map_err(VolumeError::at("rename", &incoming))?;
     sync(volume_of(data_dir))

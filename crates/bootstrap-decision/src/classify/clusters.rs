@@ -46,7 +46,9 @@ pub fn select_cluster<'a>(
         format!("this Etcd's cluster is {}", recorded.join(" or "))
     });
     if !own.is_empty() {
-        parts.push("its members are in more than one cluster, and a person has to choose one".to_owned());
+        parts.push(
+            "the members are in more than one cluster, so an administrator has to choose one".to_owned(),
+        );
     }
     Err(parts.join(", "))
 }
@@ -69,7 +71,7 @@ pub(super) fn accept_foreign<'a>(
             Ok(view) => {
                 let members: Vec<_> = view.members.values().map(String::as_str).collect();
                 notes.push(format!(
-                    "{} leads to another cluster, with {}",
+                    "{} belongs to another cluster, with the members {}",
                     view.url,
                     members.join(", ")
                 ));

@@ -79,7 +79,7 @@ impl OriginInput<'_> {
         };
         let separator = if peer_volumes.is_empty() { "" } else { ", " };
         format!(
-            "the data is of cluster {}, {own}{separator}{peer_volumes}",
+            "the data belongs to cluster {}, {own}{separator}{peer_volumes}",
             self.data_cluster
         )
     }

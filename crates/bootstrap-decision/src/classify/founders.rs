@@ -37,7 +37,7 @@ pub(super) fn check(
             "the cluster never formed, and its members or peer URLs have changed since"
         }
         StoredBackups::Present | StoredBackups::Behind => {
-            "the cluster never formed, and there is data to begin with"
+            "the cluster never formed, and there are backups to start from"
         }
         StoredBackups::Unknown => return Some((DataState::Unconfirmed, "the store may have backups")),
         StoredBackups::Absent | StoredBackups::NoStore => return None,
@@ -48,7 +48,7 @@ pub(super) fn check(
     Some(if unknown.count() >= majority(founders) {
         (
             DataState::Unconfirmed,
-            "the members that don't answer may have formed its cluster",
+            "the members that don't answer may have formed the cluster that this data belongs to",
         )
     } else {
         (DataState::Missing, why)

@@ -71,8 +71,8 @@ pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> NeedsInput<Opti
         (Some(found), _) => (
             found,
             format!(
-                "the data is of cluster {id}, and the backups are of a later one. To go on with this data, give the store \
-             another prefix"
+                "the data belongs to cluster {id}, but the backups belong to a later cluster. To continue \
+                 with this data, give the store another prefix"
             ),
         ),
         (None, Ok(timelines)) if cluster_ahead(facts, timelines) == Some(id.as_str()) => behind(),
@@ -81,8 +81,9 @@ pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> NeedsInput<Opti
         (None, Err(error)) if volume.earlier_etcd.is_some() => (
             InheritedData::StoreUnreadable,
             format!(
-                "the volume is of an earlier Etcd, and the backups may have newer data: {error}. Repair the store; or, to go on \
-             without that data, delete identity.json on the volume"
+                "the volume comes from an earlier Etcd, and the backups may have newer data: {error}. \
+                 Repair the store; or, to continue without the newer data, delete identity.json on the \
+                 volume"
             ),
         ),
         // Either the backups aren't newer, or the store can't be read and the volume isn't of an earlier Etcd. Such a
@@ -165,8 +166,9 @@ pub(super) fn may_be_replaced(facts: &Facts, id: &str, notes: &mut Vec<String>) 
     let is_first_to_start = facts.volume.earlier_etcd.is_some() && !members.records.clusters().contains(id);
     if is_first_to_start && members.volumes.iter().any(PeerVolume::is_unknown) {
         notes.push(format!(
-            "the volume is of an earlier Etcd, so all members have to report: {}. Start them, if need be without their claims; \
-             or, to go on without them, delete identity.json on the volume",
+            "the volume comes from an earlier Etcd, so all members have to report what is on their volumes: \
+             {}. Start the missing members, if necessary without their PersistentVolumeClaims; or, to \
+             continue without those members, delete identity.json on the volume",
             members.describe_volumes()
         ));
         return Ok(true);
@@ -178,7 +180,10 @@ pub(super) fn may_be_replaced(facts: &Facts, id: &str, notes: &mut Vec<String>) 
             && Some(peer.revision) > facts.volume.data.reachable_revision()
     };
     if is_first_to_start && let Some(PeerVolume { member, .. }) = members.volumes.iter().find(may_be_later) {
-        notes.push(format!("{member} has higher revisions of another cluster, which may have replaced this one: delete the claims with the unwanted data"));
+        notes.push(format!(
+            "{member} has higher revisions of another cluster, which may have replaced this one: delete the \
+             PersistentVolumeClaims with the unwanted data"
+        ));
         return Ok(true);
     }
     if !facts.member.intent.joins_existing {
@@ -187,7 +192,8 @@ pub(super) fn may_be_replaced(facts: &Facts, id: &str, notes: &mut Vec<String>) 
     let to_join = accept_foreign(facts.foreign(true)?, &BTreeSet::new(), notes);
     let is_other = to_join.iter().any(|view| view.id != id);
     if is_other {
-        let note = "the data isn't of the cluster to join: delete the claims and the pods, or remove bootstrapWithExistingCluster";
+        let note = "the data doesn't belong to the cluster that this Etcd is to join: delete the \
+             PersistentVolumeClaims and the pods, or remove bootstrapWithExistingCluster";
         notes.push(note.to_owned());
     }
     Ok(is_other)

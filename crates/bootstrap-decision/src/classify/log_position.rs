@@ -116,7 +116,7 @@ pub(super) fn compare_log(
             .compare()
         }
         (None, None) => {
-            notes.push("the leader doesn't say how much is committed".to_owned());
+            notes.push("the leader doesn't report its commit index".to_owned());
             return Ok(without_rejoin);
         }
     };
@@ -149,8 +149,8 @@ fn evidence_of_lost_entries(
         && index > data_dir.last_log_index
     {
         return Ok(Some(format!(
-            "has no other voter, although another member has reached {index}; to use it, the data and the Leases of \
-             the others have to be gone too"
+            "lists no other voter, although another member has reached index {index}; this log is used only \
+             if the data and the Leases of the other members are gone too"
         )));
     }
     // If the member has rejoined since the volume was current, its Lease and its record have a newer member ID than the
@@ -164,7 +164,12 @@ fn evidence_of_lost_entries(
     let own = own.filter(|stored| {
         (stored.is_of(data_dir) || is_after_rejoin(stored)) && stored.index > data_dir.last_log_index
     });
-    Ok(own.map(|stored| format!("this member had stored {} by its Lease", stored.index)))
+    Ok(own.map(|stored| {
+        format!(
+            "this member's Lease shows that the log had reached index {}",
+            stored.index
+        )
+    }))
 }
 
 /// The highest Raft index that another member is known to have reached in the data's cluster.

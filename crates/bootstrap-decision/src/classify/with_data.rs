@@ -93,7 +93,10 @@ pub(super) fn classify<'a>(
         return Ok(found(DataState::Unconfirmed, None));
     }
     if let Some(newest) = outvoted_member(facts, data_dir) {
-        notes.push(format!("{newest} has newer data, and has to be part of the first quorum; to go on without that data, delete its claim and its Lease"));
+        notes.push(format!(
+            "{newest} has newer data, and has to be part of the first quorum; to continue without the newer \
+             data, delete that member's PersistentVolumeClaim and Lease"
+        ));
         return Ok(found(DataState::Unconfirmed, None));
     }
     if !facts.member.yield_timed_out && inherited_data::yields_election(data_dir, &members.volumes) {
@@ -137,7 +140,10 @@ fn check_in_running_cluster<'a>(
     let is_majority = answers.iter().all(|view| answers.len() >= majority(view.voters));
     match (answers.iter().copied().find(lists_member), answers.last()) {
         (None, Some(&view)) if is_majority && own_id.is_some() => {
-            notes.push(format!("cluster {} doesn't list its member any more", view.id));
+            notes.push(format!(
+                "cluster {} no longer lists the member that this data belongs to",
+                view.id
+            ));
             Ok((DataState::MemberRemoved, Some(view)))
         }
         (cluster, _) => Ok((compare_log(facts, data_dir, cluster, notes)?, cluster)),

@@ -50,8 +50,8 @@ impl fmt::Display for WaitReason {
             Self::DataDirLocked => "waiting for the process that uses the data directory to release it",
             Self::DataDirUnreadable => "the data directory can't be read; trying again",
             Self::RecordUnreadable => {
-                "the Kubernetes API doesn't say whether this cluster has formed before, and with how many members; \
-                 trying again"
+                "can't read from the Kubernetes API whether this cluster has formed before, and with how \
+                 many members; trying again"
             }
             Self::ConfigOutdated => {
                 "the Etcd was scaled out, and its new members may run the cluster; waiting for the configuration \
@@ -60,30 +60,33 @@ impl fmt::Display for WaitReason {
             Self::StoreUnreachable => "the backup store can't be searched for backups; trying again",
             Self::PeersUnreachable => "waiting for a quorum of the other members, to join them",
             Self::MembersUnknown => {
-                "no member has recorded a cluster, and this one has no data; before a restore or an empty start, all \
-                 members have to report the same: start them, if need be without their claims"
+                "no member has recorded a cluster, and this member has no data. Before a restore or an \
+                 empty start, all other members have to report that they have no data either: start them, \
+                 if necessary without their PersistentVolumeClaims"
             }
             Self::DataUnconfirmed => {
-                "the data directory is intact, but this Etcd may have newer data, or that of another cluster; waiting until \
-                 the other members, or the store, rule that out"
+                "the data directory is intact, but this Etcd may have newer data, or data of another \
+                 cluster; waiting until the other members, or the store, rule that out"
             }
             Self::DataOfOtherCluster => {
-                "the data directory belongs to another cluster than this Etcd's; it is left as it is, and \
-                 the member waits for a quorum of this Etcd's cluster, to join it"
+                "the data directory belongs to another cluster than this Etcd's; the data is left \
+                 unchanged, and the member joins this Etcd's cluster once that cluster has a quorum"
             }
             Self::FirstMemberRestoring => "waiting for the first member to restore the cluster, to join it",
             Self::NoClusterToJoin => "waiting for a running cluster to join as a learner",
             Self::ExistingClusterNotFound => {
-                "waiting for a quorum of the voters that are no members of this Etcd: check their endpoints and certificates. \
-                 If they are gone for good, remove spec.etcd.bootstrapWithExistingCluster if it is set, and delete the \
-                 EtcdMembers of this Etcd, and claims with outdated data"
+                "waiting for a quorum of the voters that aren't members of this Etcd: check their endpoints \
+                 and certificates. If they are gone for good, remove spec.etcd.bootstrapWithExistingCluster \
+                 if it is set, and delete the EtcdMembers of this Etcd and any PersistentVolumeClaims with \
+                 outdated data"
             }
             Self::Recovering => "etcd is stopped, and its data left as it is, while a task recovers the cluster",
             Self::RecoveryUnknown => {
-                "etcd was stopped for a recovery, and the Kubernetes API doesn't say whether that has made a new \
-                 cluster; trying again"
+                "etcd was stopped for a recovery, and the steward can't read from the Kubernetes API \
+                 whether the recovery has created a new cluster; trying again"
             }
-            Self::ScaledIn => "this member leaves the cluster: the Etcd is scaled in or deleted, or members that have joined it take its place",
+            Self::ScaledIn => "this member is leaving the cluster: the Etcd is being scaled in or deleted, or members \
+                 that have joined the cluster are replacing this one",
         })
     }
 }
@@ -95,8 +98,9 @@ impl fmt::Display for RefusalReason {
                 "the volume belongs to another member; nothing was written to it. Mount the right volume"
             }
             Self::WrongCluster => {
-                "a cluster that isn't this Etcd's answers at the addresses of the other members; nothing was \
-                 changed there. Correct the addresses. In an existing cluster, no member may have this one's name"
+                "a cluster that isn't this Etcd's answers at the addresses of the other members; nothing \
+                 was changed there. Correct the addresses. To join an existing cluster, this member needs a \
+                 name that no member of that cluster uses"
             }
             Self::DataOfOtherCluster => {
                 "the data directory belongs to another cluster than the one that this Etcd has recorded; \
@@ -105,15 +109,17 @@ impl fmt::Display for RefusalReason {
             }
             Self::DataAhead => {
                 "this member has committed entries that a quorum of the others doesn't have: their volumes \
-                 were put back to an earlier state, and this may be the only copy of what was written since. \
-                 Nothing was changed. Stop the others and mount their newest volumes; or, to go on with \
-                 their data, move this member's data directory away: it rejoins without it"
+                 were reverted to an earlier state, and this member may have the only copy of the later \
+                 writes. Nothing was changed. Stop the other members and mount their newest volumes; or, to \
+                 continue with their data, move this member's data directory away, so that the member \
+                 rejoins empty"
             }
             Self::DataStale => {
-                "the volume was put back to an earlier state: this member has acknowledged entries that its \
-                 log doesn't contain any more. Nothing was changed. Mount its newest volume; or start the \
-                 others: once they have a quorum, this member rejoins them. If all of that is lost, choose \
-                 among the older data and the backups in a recovery"
+                "the volume was reverted to an earlier state: this member has acknowledged entries that its \
+                 log doesn't contain any more. Nothing was changed. Mount the member's newest volume; or \
+                 start the other members: once they have a quorum, this member rejoins them. If the newest \
+                 volume and the other members' data are lost, choose between the older data and the backups \
+                 in a recovery"
             }
             Self::DataLost => {
                 "this cluster has formed before, the data of all its members is gone, and there is no \
@@ -125,8 +131,8 @@ impl fmt::Display for RefusalReason {
             }
             Self::DataCorrupt => {
                 "no member has usable data, at least one data directory is damaged, and there is no backup. \
-                 If only its log is damaged, a recovery offers its database. Or, to start empty, move it away and \
-                 delete the EtcdMembers of this Etcd"
+                 If only the Raft log is damaged, a recovery can use the database in that directory. Or, to \
+                 start empty, move the directory away and delete the EtcdMembers of this Etcd"
             }
         })
     }

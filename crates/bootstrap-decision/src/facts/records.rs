@@ -56,13 +56,16 @@ impl Records {
             snapshots.max_by_key(|snapshots| snapshots.covered_until.as_ref().map(|until| until.0))?;
         let until = newest.covered_until.as_ref()?.0;
         let count = match newest.uncovered_revisions {
-            Some(0) => "no revision was uncovered when the backups were last reported".to_owned(),
+            Some(0) => "at the last report, no revision was missing from the backups".to_owned(),
             Some(count) => {
-                format!("at least {count} revisions were uncovered when the backups were last reported")
+                format!(
+                    "at the last report, the number of revisions missing from the backups was at least \
+                     {count}"
+                )
             }
-            None => "how many revisions were uncovered isn't known".to_owned(),
+            None => "the number of revisions missing from the backups is unknown".to_owned(),
         };
-        Some(format!("{count}, and they were complete up to {until}"))
+        Some(format!("{count}, and the backups were complete up to {until}"))
     }
 }
 

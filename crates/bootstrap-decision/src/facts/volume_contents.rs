@@ -40,7 +40,7 @@ impl VolumeContents {
 impl fmt::Display for VolumeContents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unknown => f.write_str("doesn't say what is on its volume"),
+            Self::Unknown => f.write_str("hasn't reported what is on its volume"),
             Self::Empty => f.write_str("has no data"),
             Self::Starting => f.write_str("was started without data, and doesn't answer yet"),
             Self::Damaged => f.write_str("has damaged data"),

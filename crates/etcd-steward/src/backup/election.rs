@@ -48,7 +48,7 @@ impl Election {
         match self {
             Self::Leadership(status) => {
                 wait_until(status, |status| !is_leader(status)).await;
-                info!("this member doesn't lead any more, and isn't the backup owner");
+                info!("this member is no longer the leader, and so no longer the backup owner");
             }
             Self::Turns(turns) => turns.lose().await,
         }

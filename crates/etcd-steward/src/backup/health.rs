@@ -39,7 +39,7 @@ impl BackupContext {
         self.report_remaining().await;
         self.metrics.snapshot_failed(reason);
         if self.reported.is_new_failure(reason) {
-            warn!(reason, message, "backups don't work, trying again and again");
+            warn!(reason, message, "backups are failing, retrying");
             match &self.kubernetes {
                 // Each restart of etcd ends the watch, so this is no warning. The custodian warns if the restart wasn't
                 // announced, or if the failure lasts.
@@ -77,7 +77,7 @@ impl BackupContext {
         if !self.reported.is_new_failure(reason) {
             return;
         }
-        warn!(reason, note, "backups go on");
+        warn!(reason, note, "backups continue");
         if let Some(kubernetes) = &self.kubernetes {
             kubernetes.warning_event("Backup", reason, note).await;
         }
@@ -88,7 +88,7 @@ impl BackupContext {
         if !self.reported.is_new_failure(reason) {
             return;
         }
-        info!(reason, note, "backups go on");
+        info!(reason, note, "backups continue");
         if let Some(kubernetes) = &self.kubernetes {
             kubernetes.normal_event("Backup", reason, note).await;
         }

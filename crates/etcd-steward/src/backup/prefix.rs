@@ -193,5 +193,5 @@ pub(super) fn describe(timeline: &Timeline) -> String {
         id, etcd_uid, since, ..
     } = timeline;
     let uid = etcd_uid.as_deref().unwrap_or("unknown");
-    format!("etcd cluster {id} (UID of its Etcd: {uid}; there since {since})")
+    format!("etcd cluster {id} (UID of its Etcd: {uid}; in the store since {since})")
 }

@@ -46,7 +46,8 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     let mut delay = period.min(MAX_FIRST_DELAY);
     let mut last_sweep = None;
     loop {
-        // Each try of a snapshot that finds no room ends the wait, so the run after the first verification isn't missed.
+        // Each snapshot attempt that runs out of space ends the wait, so the run after the first verification isn't
+        // missed.
         let _ = timeout(jitter(delay), context.room_needed.notified()).await;
         delay = period;
         let store = FencedStore::new(&context.store, fence);
@@ -66,7 +67,10 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
             && locked != collected.locked
         {
             locked = collected.locked;
-            info!(locked, "old backups that the store still protects");
+            info!(
+                locked,
+                "some old backups can't be deleted yet, because the store still protects them"
+            );
         }
         report_failure(context, &reported, collected).await;
     }
@@ -159,7 +163,8 @@ async fn report_failure(
             let first = collected.failed.into_iter().next();
             first.map(|first| {
                 let message = format!(
-                    "{count} old backups can't be deleted, the first is {}: {}",
+                    "{} can't be deleted, starting with {}: {}",
+                    terminal::counted(count, "old backup"),
                     first.key,
                     error_chain(&first.error)
                 );
@@ -168,7 +173,10 @@ async fn report_failure(
         }
         Err(error) => Some((
             error.reason(),
-            format!("old backups aren't looked for: {}", error_chain(&error)),
+            format!(
+                "retention can't search the store for old backups: {}",
+                error_chain(&error)
+            ),
         )),
     };
     let Some((reason, message)) = failure else {

@@ -214,7 +214,9 @@ impl SecondarySync {
                 Verdict::Damaged { reason } => {
                     return failure(
                         ErrorKind::Corrupt,
-                        format!("{reason}; delete it there to have it copied again"),
+                        format!(
+                            "{reason}; delete the snapshot from the second store, so that it is copied again"
+                        ),
                     );
                 }
                 Verdict::Unknown { reason, .. } => return failure(ErrorKind::Other, reason),
@@ -260,7 +262,7 @@ impl SecondarySync {
             }
             Some((name, error)) => {
                 let others = copied.failed.len() - 1;
-                let action = format!("copy {name} and {others} others to the second store");
+                let action = format!("copy {name} and {others} more to the second store");
                 Err(SyncFailure::new(&action, error))
             }
         }
@@ -274,7 +276,7 @@ impl SecondarySync {
                 } else {
                     "all"
                 };
-                let message = format!("the second store has {which} backups of the first one");
+                let message = format!("the second store contains {which} backups of the first store");
                 (ConditionStatus::True, backup_ready::SUCCEEDED, message)
             }
             Err(SyncFailure { reason, message, .. }) => (ConditionStatus::False, reason, message),

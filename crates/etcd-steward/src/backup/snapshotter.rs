@@ -243,7 +243,7 @@ impl Snapshotter {
         let base = if full > self.collector.delta.last() && full + 1 >= compacted {
             info!(
                 compacted,
-                full, "etcd has compacted revisions that only the newest full snapshot has"
+                full, "etcd has compacted revisions that only the newest full snapshot contains"
             );
             self.set_gap(None);
             self.jobs.deltas.succeeded(full, None);
@@ -252,7 +252,7 @@ impl Snapshotter {
         } else {
             warn!(
                 compacted,
-                "etcd has compacted revisions that no snapshot has, taking a full snapshot"
+                "etcd has compacted revisions that no snapshot contains, taking a full snapshot"
             );
             let current = self.fence.check().await?;
             self.set_gap(Some(current));

@@ -58,7 +58,7 @@ pub(super) struct Turns {
     asked_index: u64,
     /// The timeline that etcd was last found in.
     followed: Option<String>,
-    /// Whether etcd's keys were compared with the backups, and etcd hasn't been out of sight since.
+    /// Whether etcd's keys were compared with the backups, and etcd has been reachable ever since.
     has_compared_keys: bool,
 }
 
@@ -209,7 +209,7 @@ impl Turns {
                 if self.endpoints.has_better().await {
                     info!(
                         url = self.endpoints.chosen().url,
-                        "going on with another member than this one"
+                        "switching to another member, because this one doesn't answer"
                     );
                     return;
                 }

@@ -319,7 +319,7 @@ async fn remove_if_orphaned(
     if let Err(error) = removed {
         warn!(
             key = delta.object.key,
-            error, "a delta stays in a store without its full snapshot"
+            error, "failed to remove a delta whose full snapshot is missing from the store"
         );
     }
     Err(missing)

@@ -34,12 +34,12 @@ pub enum BackupError {
     )]
     ScratchFull(std::io::Error),
     #[error(
-        "no final snapshot was stored, because the cluster went on from revision {snapshot} to {cluster} meanwhile: \
-         stop its clients first, or hibernate the Etcd"
+        "no final snapshot was stored, because the cluster advanced from revision {snapshot} to {cluster} \
+         during the snapshot: stop the clients first, or hibernate the Etcd"
     )]
     /// A client has written after the revision of a snapshot that was to be final.
     StillWritten { snapshot: i64, cluster: i64 },
-    #[error("a fault in the steward itself interrupted the backups: see its log")]
+    #[error("an internal error of the steward interrupted the backups: see the steward's log")]
     Panicked,
     /// The events can't be written as a delta.
     #[error(transparent)]
@@ -49,9 +49,10 @@ pub enum BackupError {
     StoreAhead(#[from] StoreAhead),
     /// Another cluster, which has precedence, stores its backups below the same prefix.
     #[error(
-        "{cluster} stores its backups in the same place, {location}, the newest of them, {newest}, at {at}: nothing is \
-         stored beside them. Give this Etcd another spec.backup.store.prefix, or, if that cluster is gone for good, move \
-         its backups away (in a versioned S3 bucket, delete all their versions)"
+        "{cluster} stores its backups in the same place, {location} (most recently {newest}, at {at}), so \
+         this cluster stores no backups there. Give this Etcd another spec.backup.store.prefix, or, if the \
+         other cluster is gone for good, move its backups away (in a versioned S3 bucket, delete all their \
+         versions)"
     )]
     PrefixInUse {
         cluster: String,
@@ -61,10 +62,12 @@ pub enum BackupError {
         /// When that was stored.
         at: jiff::Timestamp,
     },
-    #[error("{0}, the newest snapshot that was stored, isn't in the store any more: it is looked at anew")]
+    #[error(
+        "{0}, the newest snapshot that was stored, isn't in the store any more: checking the store again"
+    )]
     SnapshotMissing(String),
     /// Without the cluster ID, a manifest can't attribute its snapshot to this cluster.
-    #[error("the ID of the cluster isn't known: etcd hasn't answered since it leads")]
+    #[error("the ID of the cluster isn't known: etcd hasn't answered since this member became the leader")]
     ClusterIdUnknown,
     #[error("this member doesn't lead the cluster any more")]
     NotLeader,
@@ -72,21 +75,21 @@ pub enum BackupError {
     #[error("another steward has stored {0}")]
     Overtaken(String),
     /// etcd has compacted history that no snapshot has.
-    #[error("etcd has compacted revisions up to {0}, which no delta holds: a full snapshot is needed")]
+    #[error("etcd has compacted revisions up to {0}, which no delta contains: a full snapshot is needed")]
     Compacted(i64),
     #[error("the watch of etcd ended: {0}")]
     WatchEnded(String),
     #[error("not done within {0:?}")]
     Timeout(Duration),
     /// The backup owner keeps trying, but the caller shouldn't wait any longer.
-    #[error("not stored after {after:?}, tried again and again: {message}")]
+    #[error("not stored after {after:?}, despite repeated attempts: {message}")]
     NotYet {
         after: Duration,
         /// Reason and message of the last failure.
         reason: &'static str,
         message: String,
     },
-    #[error("the snapshot was given up: {0}")]
+    #[error("the snapshot was abandoned: {0}")]
     Abandoned(&'static str),
 }
 

@@ -30,7 +30,7 @@ pub struct BackupState {
     pub own_full_auth: Option<(SnapshotName, AuthState)>,
     /// The state of authentication as etcd has last told it, for a steward that has no data directory to read it from.
     pub told_auth: Option<AuthState>,
-    /// The members of a cluster that Druid doesn't run, as etcd has last told them.
+    /// The members of a cluster that Druid doesn't run, as etcd has last reported them.
     pub told_members: Owner,
     /// A full snapshot whose chain couldn't be compared with etcd's keys, and why. No delta may continue that chain.
     pub unproven_chain: Option<(SnapshotName, String)>,

@@ -90,16 +90,19 @@ fn add_transitions(status: &Status, decision: &BootstrapDecision, input: &Decisi
             MemberPosition::Only => reason::NEW_SINGLE_NODE_CLUSTER_CREATED,
             _ => reason::NEW_MULTI_NODE_CLUSTER_CREATED,
         };
-        status.transition(MemberState::New, None, why, "starts for the first time");
+        status.transition(MemberState::New, None, why, "starting for the first time");
     } else if joins && status.read(|status| status.state != Some(MemberState::Starting)) {
         // The member was in the cluster before, and gives up what is left of its data.
         let (why, message) = if input.data == DataState::StaleReplaceable {
-            let message = "its data is older than what the member has acknowledged: rejoins";
+            let message = "rejoining, because the data is older than what the member has acknowledged";
             (reason::DATA_BEHIND, message)
         } else if input.data == DataState::Outdated {
-            (reason::DATA_BEHIND, "its data is older than the backups: rejoins")
+            (
+                reason::DATA_BEHIND,
+                "rejoining, because the data is older than the backups",
+            )
         } else {
-            let message = "its data is damaged or gone: rejoins";
+            let message = "rejoining, because the data is damaged or gone";
             (reason::DB_VALIDATION_FAILED, message)
         };
         status.transition(MemberState::New, None, why, message);
@@ -109,7 +112,7 @@ fn add_transitions(status: &Status, decision: &BootstrapDecision, input: &Decisi
             MemberState::Starting,
             Some(MemberSubState::PendingLearner),
             reason::WAITING_TO_JOIN_AS_LEARNER,
-            "asks to join",
+            "waiting to join as a learner",
         );
     }
 }

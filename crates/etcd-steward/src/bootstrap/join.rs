@@ -57,9 +57,9 @@ pub(super) enum JoinError {
     /// etcd adds no member while voters are down. Since 3.5.35 and 3.6.16 at the latest a quorum is enough;
     /// before, all voters had to be connected.
     #[error(
-        "join {cluster}: {source}: etcd takes no member, not even a learner, while a voter isn't connected \
-         to the others; newer patch releases ask only for a quorum. Start the member that is down, or update \
-         etcd"
+        "join {cluster}: {source}: etcd accepts no new member, not even a learner, while a voter isn't \
+         connected to the others; newer patch releases require only a quorum. Start the member that is \
+         down, or update etcd"
     )]
     Unhealthy {
         cluster: String,

@@ -71,7 +71,7 @@ impl LauncherService {
     async fn serve(self, hello: Hello, mut requests: Streaming<RunRequest>, commands: Commands) {
         let etcd = self.etcd();
         let version = sanitize(&hello.etcd_version);
-        info!(etcd_pid = hello.etcd_pid, version, "the launcher is here");
+        info!(etcd_pid = hello.etcd_pid, version, "the launcher has connected");
         etcd.set_version(version);
         let mut needs_start = hello.etcd_pid == 0;
         let mut restart_requests = etcd.restart_requests();
@@ -103,8 +103,9 @@ impl LauncherService {
                     send(&commands, Command::Start(Start { config, config_hash })).await
                 }
                 SessionEvent::RestartRequested => {
-                    let reason = "it is held, or is to start again with another configuration or other data"
-                        .to_owned();
+                    let reason =
+                        "etcd has to stay stopped, or to restart with another configuration or other data"
+                            .to_owned();
                     send(&commands, Command::Stop(Stop { reason })).await
                 }
                 SessionEvent::Withdrawal => {
@@ -120,7 +121,7 @@ impl LauncherService {
                 }
                 SessionEvent::Message(Ok(None)) => false,
                 SessionEvent::Message(Err(status)) => {
-                    warn!(reason = status.message(), "the launcher is gone");
+                    warn!(reason = status.message(), "the launcher has disconnected");
                     false
                 }
             };
@@ -193,14 +194,15 @@ impl LauncherService {
         let blames_data = is_data_error(&exited.error, &self.bootstrap.context.config_folder);
         let mut crashes = self.crashes.lock().await;
         let backoff = crashes.record_exit(blames_data);
-        warn!(exit_code, signal, hung, blames_data, ?backoff, "etcd has ended");
+        warn!(exit_code, signal, hung, blames_data, ?backoff, "etcd has exited");
         let config = self.etcd().running().borrow().clone();
         let crash_loop = describe_crash_loop(&crashes, exited, config, backoff);
         drop(crashes);
         self.etcd().set_crashed(crash_loop);
         if hung {
             let kubernetes = self.bootstrap.context.kubernetes.clone();
-            let note = "etcd neither answered nor worked, and is restarted. The log of its container has its goroutines";
+            let note = "etcd stopped answering and showed no activity, so it is being restarted. The log of the \
+                 etcd container contains a goroutine dump";
             // The Event is published in the background, because the API server may depend on this etcd.
             tokio::spawn(async move { kubernetes.warning_event("Restart", "EtcdHung", note).await });
         }
@@ -225,7 +227,8 @@ fn describe_crash_loop(
     } else if state.data_errors > 1 {
         (
             condition::NOT_SERVING,
-            ". Its data and the others' may contradict each other, as after a volume was put back",
+            ". This member's data may contradict the other members' data, for example after a volume was \
+             reverted to an earlier state",
         )
     } else {
         (condition::NOT_SERVING, "")
@@ -252,8 +255,8 @@ fn describe_crash_loop(
         cause: lacks_memory.then_some(CauseType::OutOfMemory),
         report: config.filter(|_| reason == condition::NOT_SERVING).map(report),
         message: format!(
-            "etcd has ended soon after its start {crashes} times, the last time with {how}: {cause}; \
-             started again after {backoff:?}{hint}"
+            "etcd has exited soon after starting {crashes} times, the last time with {how}: {cause}; \
+             restarting it after {backoff:?}{hint}"
         ),
     })
 }

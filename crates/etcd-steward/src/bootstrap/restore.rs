@@ -89,13 +89,13 @@ pub(super) async fn run(
     let (why, message, recovery_uid) = match cause {
         RestoreCause::NoData(_) => (
             reason::DB_VALIDATION_FAILED,
-            "fills the data directory from the backups",
+            "restoring the data directory from the backups",
             None,
         ),
-        RestoreCause::Source => (condition::RESTORE_SOURCE, "restores spec.restoreFrom", None),
+        RestoreCause::Source => (condition::RESTORE_SOURCE, "restoring from spec.restoreFrom", None),
         RestoreCause::Recovery(recovery) => (
             condition::RECOVERING,
-            "makes a new cluster",
+            "creating a new cluster for a recovery",
             Some(recovery.uid.clone()),
         ),
     };

@@ -29,8 +29,9 @@ pub(super) enum SourceError {
     #[error("there is no file {0}")]
     NoFile(String),
     #[error(
-        "spec.backup.store has the same backups, and their newest state would win over the point: give it a new \
-         prefix; or, for the newest state, remove spec.restoreFrom"
+        "spec.backup.store contains the same backups, so their newest state would be restored instead of \
+         the requested point: give spec.backup.store a new prefix; or, for the newest state, remove \
+         spec.restoreFrom"
     )]
     SameAsOwn,
     #[error(transparent)]

@@ -167,7 +167,7 @@ pub(super) async fn check_rewind(
         Err(RestoreError::Refused(refusal)) => return refused(*refusal),
         Err(RestoreError::Unexpected(mismatch)) => {
             return Ok(SourceCheck {
-                damage: format!("{mismatch}: to restore it all the same, name a snapshot"),
+                damage: format!("{mismatch}: to restore these backups anyway, name a snapshot"),
                 ..refused(mismatch.into())?
             });
         }

@@ -19,7 +19,8 @@ const FIRST_WITH_LIST: EtcdVersion = EtcdVersion {
     patch: Some(15),
 };
 
-/// Has etcd accept only the members in `initial-cluster` and those at `other_urls`, if clients share a CA with the peers.
+/// Makes etcd accept only the members in `initial-cluster` and those at `other_urls`, if clients share a CA with the
+/// peers.
 pub(super) fn restrict(
     config: &mut Map<String, Value>,
     other_urls: &[String],

@@ -20,9 +20,9 @@ use super::{scheme_of, with_scheme};
 /// The configuration has another scheme for peers than the cluster has recorded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster has recorded {recorded} for the peer URLs of its members, and the configuration is for \
-     {configured}, although not all members reach peers of both kinds. etcd isn't started like that: {} \
-     spec.etcd.peerUrlTls",
+    "the cluster has recorded {recorded} for the peer URLs of its members, but the configuration uses \
+     {configured}, and not all members can reach peers with both schemes. etcd isn't started with this \
+     configuration: {} spec.etcd.peerUrlTls",
     if recorded == "https" { "put back" } else { "remove" }
 )]
 pub struct PeerSchemeMismatch {

@@ -1,4 +1,4 @@
-//! What users have to know before they consent. This module does no I/O.
+//! Warnings that users have to see before they approve a restore. This module does no I/O.
 
 use etcd_backup::keys::Selection;
 
@@ -18,11 +18,13 @@ pub(super) fn cautions(selection: &Selection, mode: Mode, has_kubernetes_objects
     let is_exact = mode == Mode::Exact;
     let of_kubernetes = has_kubernetes_objects.then(|| {
         let text = if is_exact {
-            "these keys are Kubernetes' objects: stop the controllers of that cluster, and its API servers, until the restore has \
-             ended. Objects arrive one after another, and the garbage collector deletes those whose owner isn't back yet"
+            "these keys are Kubernetes objects: stop the controllers of that cluster, and its API servers, \
+             until the restore has ended. Objects arrive one after another, and the garbage collector \
+             deletes those whose owner isn't back yet"
         } else {
-            "these keys are Kubernetes' objects: prefer `objects restore`. This command doesn't check that their namespace and \
-             their owners exist, and the garbage collector deletes an object without its owner"
+            "these keys are Kubernetes objects: prefer `objects restore`. This command doesn't check that \
+             their namespace and their owners exist, and the garbage collector deletes an object without \
+             its owner"
         };
         text.to_owned()
     });

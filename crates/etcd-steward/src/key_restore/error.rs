@@ -13,7 +13,7 @@ use crate::{backup_handle::BackupError, etcd::EtcdError, stored_state::Compariso
 pub enum KeyRestoreError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    #[error("etcd has ended the watch for deletions, or it doesn't catch up")]
+    #[error("etcd has ended the watch for deletions, or the watch doesn't catch up")]
     WatchEnded,
     #[error("read the backups: {0}")]
     Backups(#[source] Box<Refusal>),
@@ -22,8 +22,8 @@ pub enum KeyRestoreError {
     #[error("etcd has compacted revisions that the backup owner hasn't stored yet")]
     BackupsBehind,
     #[error(
-        "the backups don't have the state of this etcd at revision {0}, so its values could be lost, and nothing was changed: \
-         make sure that a steward backs it up into this store"
+        "the backups don't contain the state of this etcd at revision {0}, so the current values could be \
+         lost. Nothing was changed: make sure that a steward backs up this etcd to this store"
     )]
     PresentNotStored(i64),
     /// The members' records or a temporary file can't be read.
@@ -33,7 +33,7 @@ pub enum KeyRestoreError {
     NoKeys(i64),
     #[error("no such object existed at revision {revision}")]
     NoObjects { revision: i64, near_names: String },
-    #[error("{searched}: to take back a change, name a point, and allow overwriting")]
+    #[error("{searched}: to undo a change, specify a restore point and allow overwriting")]
     NoDeletion { searched: Searched, near_names: String },
     #[error(
         "a Namespace or a CustomResourceDefinition has changed since the preview, so the rest wasn't written: make a new preview"
@@ -42,30 +42,31 @@ pub enum KeyRestoreError {
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
     #[error(
-        "the preview is of another cluster, or a rewind, a recovery or a restore has replaced the data since: make a new preview"
+        "the preview was made for another cluster, or a rewind, a recovery or a restore has replaced the \
+         data since: make a new preview"
     )]
     OtherCluster,
     #[error(
-        "the consent is for another prefix, point, or setting of overwrite or exact, or the backups have other keys now: make a new \
-         preview"
+        "the approved preview (consent) was made for another prefix, point, or setting of overwrite or \
+         exact, or the backups contain other keys now: make a new preview"
     )]
     OtherKeys,
     #[error(
-        "etcd has compacted the revisions after {0}, and the backups lack them, so it isn't known what clients have deleted \
-         since the preview: make a new one"
+        "etcd has compacted the revisions after {0}, and the backups lack them, so it isn't known what \
+         clients have deleted since the preview: make a new preview"
     )]
     PreviewExpired(i64),
-    #[error("the alarm NOSPACE is raised, so etcd takes no writes: make room, or raise spec.etcd.quota")]
+    #[error("the alarm NOSPACE is raised, so etcd accepts no writes: make room, or raise spec.etcd.quota")]
     NoSpace,
     #[error(
-        "with the keys, the database would have {} MiB, which leaves other clients too little of the quota of {} MiB: raise \
-         spec.etcd.quota, compact and defragment, or choose a longer prefix",
+        "with the restored keys, the database would grow to {} MiB, which leaves other clients too little \
+         of the quota of {} MiB: raise spec.etcd.quota, compact and defragment, or choose a longer prefix",
         .size.div_ceil(1 << 20), .quota >> 20
     )]
     QuotaTooSmall { size: u64, quota: u64 },
     #[error(
-        "a key needs a request of {bytes} bytes, which is more than etcd accepts: raise max-request-bytes in spec.etcd.extraOptions, or choose a \
-         prefix without it"
+        "a key needs a request of {bytes} bytes, which is more than etcd accepts: raise max-request-bytes \
+         in spec.etcd.extraOptions, or choose a prefix that excludes this key"
     )]
     RequestTooLarge { key: String, bytes: usize },
 }
@@ -73,10 +74,11 @@ pub enum KeyRestoreError {
 /// How far back a search has found no deletion.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub enum Searched {
-    #[error("the backups have no deletion of such an object")]
+    #[error("the backups contain no deletion of such an object")]
     All,
     #[error(
-        "the backups have no deletion of such an object from revision {0} on, and the changes just before are missing or damaged"
+        "the backups contain no deletion of such an object from revision {0} on, and the changes just \
+         before are missing or damaged"
     )]
     BackToGap(i64),
 }

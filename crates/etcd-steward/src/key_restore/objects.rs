@@ -1,5 +1,6 @@
-//! Makes the source for a restore of Kubernetes' objects: reads them from the backups, looks up what they depend on in the
-//! cluster, and puts them into the order of [`kube_storage::undelete`]. From there on they are restored like any keys.
+//! Builds the source for a restore of Kubernetes' objects: reads them from the backups, looks up what they depend on in
+//! the cluster, and puts them into the order of [`kube_storage::undelete`]. From there on they are restored like any
+//! keys.
 //!
 //! See docs/design/0060-kubernetes-objects.md.
 

@@ -1,4 +1,5 @@
-//! Waits until the backups have the present state of the running etcd, so that nothing is given up that only etcd has.
+//! Waits until the backups contain the current state of the running etcd, so that a restore overwrites nothing that
+//! exists only in etcd.
 
 use std::{collections::BTreeSet, time::Duration};
 

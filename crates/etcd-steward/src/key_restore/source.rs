@@ -31,7 +31,7 @@ pub(super) struct Source {
     pub(super) warnings: Vec<String>,
     /// For objects: which of them are written when.
     pub(super) plan: Option<Arc<Plan>>,
-    /// Of the timeline, and of the names and revisions of all keys that were read.
+    /// A digest of the timeline, and of the names and revisions of all keys that were read.
     hasher: Sha256,
 }
 
@@ -164,7 +164,7 @@ pub(super) fn query(site: &Site, selection: Selection, progress: &ProgressReport
             return ControlFlow::Break(());
         }
         progress.report(
-            "reads the backups",
+            "reading the backups",
             read.done.cast_signed(),
             read.total.cast_signed(),
             "bytes",

@@ -10,7 +10,7 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// What all its keys begin with.
+    /// The prefix that all keys of the subject share.
     pub fn prefix(&self) -> &[u8] {
         match self {
             Self::Keys(selection) => selection.prefix(),

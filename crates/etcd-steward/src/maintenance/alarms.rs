@@ -84,8 +84,9 @@ impl Maintenance {
         let size_bytes = databases.iter().map(ConnectedMember::db_size).max().unwrap_or(0);
         if !has_space(size_bytes, quota_bytes) {
             result.still_full = Some(format!(
-                "etcd still refuses writes: the database has {} MiB, its quota is {} MiB: raise spec.etcd.quota, or \
-                 delete keys, whose space is free once the history is compacted; the alarm is cleared when there is room",
+                "etcd still refuses writes: the database uses {} MiB, and its quota is {} MiB. Raise \
+                 spec.etcd.quota, or delete keys, whose space is freed once the history is compacted. The \
+                 alarm is cleared when there is room",
                 size_bytes >> 20,
                 quota_bytes >> 20
             ));

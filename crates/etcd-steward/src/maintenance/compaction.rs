@@ -67,7 +67,7 @@ impl Maintenance {
             compact_physically(&mut client, revision).await?;
             info!(revision, current, "compacted the history");
         } else {
-            info!(revision, "the history was compacted before");
+            info!(revision, "the history was already compacted");
         }
         Ok(CompactResult { revision })
     }
@@ -88,7 +88,7 @@ pub(super) async fn safe_revision(
             None | Some(Safety::Safe { .. }) => return Ok(revision),
             Some(Safety::LosesKeys) => info!(
                 revision,
-                "a key was deleted and put again in this revision: not compacted there"
+                "not compacting at this revision, because it deletes a key and puts it again"
             ),
         }
     }
@@ -135,7 +135,7 @@ pub(super) async fn compact_revision(connector: &Connector, lost: i64) -> Result
         }
     }
     Err(MaintenanceError::WatchEnded(
-        "etcd hasn't named its compact revision".to_owned(),
+        "etcd hasn't reported its compact revision".to_owned(),
     ))
 }
 

@@ -5,7 +5,7 @@
 //! # Invariants
 //!
 //! - The history is only compacted at a mark, and never within the retention.
-//! - Revisions that the backups lack get some more time, but not an unlimited one. A store that is down must not fill the
+//! - Revisions that the backups lack are kept longer, but not forever. A store that is down must not fill the
 //!   database.
 //! - Stewards don't coordinate. A compaction at a revision that somebody has compacted already changes nothing.
 //!
@@ -66,9 +66,9 @@ enum CompactorError {
 struct Pace {
     kept_time: Duration,
     kept_revisions: i64,
-    /// Between two compactions by the leader's steward.
+    /// The time between two compactions by the leader's steward.
     interval: Duration,
-    /// Between two marks.
+    /// The time between two marks.
     spacing: Duration,
 }
 
@@ -98,7 +98,7 @@ impl Pace {
         self.kept_time + self.interval / 5
     }
 
-    /// The age that no mark reaches uncompacted while the leader's steward works.
+    /// While the leader's steward works, every mark is compacted before it reaches this age.
     fn overdue(self) -> Duration {
         self.kept_time + self.interval * 3 / 2 + self.spacing
     }
@@ -278,7 +278,7 @@ impl Compactor {
             find_condition(&status.conditions, history_compacted::TYPE).is_some_and(Condition::is_false)
         });
         if !is_reported {
-            warn!(error, "the history isn't compacted, trying again and again");
+            warn!(error, "the history isn't compacted, retrying");
         }
         let reason = history_compacted::FAILED;
         status.set_condition(history_compacted::TYPE, ConditionStatus::False, reason, &error);

@@ -259,7 +259,7 @@ impl Maintenance {
         if !is_disconnect(&error) {
             return Err(failed(error));
         }
-        report("the connection is lost; it may be running at the server");
+        report("the connection was lost; the defragmentation may still be running at the server");
         member.wait_until_readable(by_size).await?;
         // Only a smaller database shows that the call has succeeded.
         let after = member.current_db_size().await?;
@@ -291,12 +291,12 @@ fn skipped(member: &ConnectedMember, threshold: Threshold) -> MemberDefragmentat
     let (size, in_use) = (member.db_size(), member.db_size_in_use());
     let reason = if size < threshold.size {
         format!(
-            "its database has {size} bytes; it is worth it from {} bytes on",
+            "the database size of {size} bytes is below the threshold of {} bytes",
             threshold.size
         )
     } else {
         format!(
-            "{} of {size} bytes would be won; it is worth it from {} bytes and {} % on",
+            "only {} of {size} bytes are reclaimable; the threshold is {} bytes and {} %",
             size.saturating_sub(in_use),
             threshold.bytes,
             threshold.percent

@@ -49,7 +49,11 @@ pub(super) async fn drain(context: &MemberContext, member: &str) -> Drained {
             // The first answer other than `Draining` drops the sender, which lets `drain` return. After a successful
             // drain, the loop goes on to renew the request.
             if !matches!(state, Ok(DrainState::Draining)) && settle.take().is_some() {
-                info!(member, ?state, "asked for the clients of a member to be moved");
+                info!(
+                    member,
+                    ?state,
+                    "asked a member to move its clients to the other members"
+                );
                 if !matches!(state, Ok(DrainState::Drained)) {
                     break;
                 }

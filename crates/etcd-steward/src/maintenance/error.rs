@@ -22,20 +22,21 @@ pub enum MaintenanceError {
     Defragmentation { member: String, cause: String },
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    #[error("the cluster hasn't come to revision {0}")]
+    #[error("the cluster hasn't reached revision {0}")]
     FutureRevision(i64),
     /// etcd would lose keys at each of the revisions that were tried.
     #[error(
-        "each of the revisions up to {0} deletes a key and puts it again in one transaction: etcd loses such a \
-         key when the history is compacted at exactly that revision (etcd-io/etcd#22376), so it isn't"
+        "each of the revisions up to {0} deletes a key and puts it again in one transaction: etcd loses \
+         such a key when the history is compacted at exactly that revision (etcd-io/etcd#22376), so the \
+         history wasn't compacted"
     )]
     NoSafeRevision(i64),
     #[error("read the history that is to be compacted: {0}")]
     WatchEnded(String),
     /// The alarm CORRUPT is raised. The text lists the members that it names.
     #[error(
-        "alarm CORRUPT is raised for {0}: nothing is rewritten while it isn't known whose data is right. \
-         Maintenance goes on when the alarm is cleared"
+        "alarm CORRUPT is raised for {0}: nothing is rewritten while it isn't known which member's data is \
+         correct. Maintenance resumes when the alarm is cleared"
     )]
     Corrupt(String),
     #[error("member {0} has never started: maintenance waits until all members serve")]
@@ -50,28 +51,31 @@ pub enum MaintenanceError {
     #[error("member {member} can't be removed: without it, {others}")]
     NoQuorumWithout { member: String, others: Voters },
     #[error(
-        "member {0} leads again and again after it has handed over: it was left alone, the others are done"
+        "member {0} keeps becoming the leader again after a leadership transfer, so it was skipped; the \
+         other members are done"
     )]
     LeadsAgain(String),
     #[error(
-        "no other member votes, serves and has caught up: the leadership stays with {0}, because without it the \
-         cluster would take no writes"
+        "no other member votes, serves and has caught up: the leadership stays with {0}, because without it \
+         the cluster would accept no writes"
     )]
     NoSuccessor(String),
     /// A removal or a leadership transfer was requested during other maintenance, which chooses the leader itself and
     /// takes members out of service.
-    #[error("maintenance is running, and the leadership isn't moved meanwhile")]
+    #[error("maintenance is running, and the leadership can't be moved until it has finished")]
     InProgress,
-    #[error("the members run etcd {0}: hashes are only compared for sure among members of one version")]
+    #[error(
+        "the members run etcd {0}: hashes can be compared reliably only between members of the same version"
+    )]
     MixedVersions(String),
     #[error(
         "member {member} has not read its database for {after:?}: a defragmentation is still running at the \
-         server. It is not asked again, and the others are left alone, until it is done"
+         server. No further defragmentation is started on any member until this one is done"
     )]
     StillRunning { member: String, after: Duration },
     #[error(
-        "member {member} runs etcd {running}, whose data can't be converted for {target}: go back by one minor version at \
-         a time"
+        "member {member} runs etcd {running}, whose data can't be converted for {target}: downgrade by one \
+         minor version at a time"
     )]
     VersionTooLate {
         member: String,

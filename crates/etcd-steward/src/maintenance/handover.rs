@@ -108,7 +108,10 @@ impl Maintenance {
         match self.move_leader_among(is_successor).await {
             Ok(LeadershipTransfer { moved: false, .. }) => true,
             Ok(LeadershipTransfer { leader, .. }) => {
-                let note = format!("this member can't reach the store: {leader} can, and leads now");
+                let note = format!(
+                    "this member can't reach the store, so the leadership has moved to {leader}, which can \
+                     reach it"
+                );
                 warn!(note, "the backups are handed over");
                 self.context
                     .kubernetes

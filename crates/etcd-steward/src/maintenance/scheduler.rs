@@ -158,10 +158,10 @@ impl MaintenanceScheduler {
         }
     }
 
-    /// Defragments the members that have enough to gain.
+    /// Defragments the members that have enough reclaimable space.
     async fn defragment(&self) {
         let cause = reason::NEAR_QUOTA;
-        info!(cause, "defragmenting the members that are worth it");
+        info!(cause, "defragmenting the members with enough reclaimable space");
         let (maintenance, selection) = (self.maintenance.clone(), Selection::new(MIN_GAIN, cause));
         let operation = self
             .operations

@@ -20,7 +20,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For so long after a reported defragmentation, the monitor may still notice that the file has shrunk.
 const NOTICE_TIME: Duration = Duration::from_mins(1);
 
-/// Has the steward of the defragmented member record the result. A steward that is unreachable
+/// Asks the defragmented member's steward to record the result. A steward that is unreachable
 /// still notices that the file has shrunk.
 pub async fn report(context: &MemberContext, request: RecordDefragmentationRequest) {
     let member = request.member.clone();

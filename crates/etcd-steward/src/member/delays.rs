@@ -21,7 +21,8 @@ use crate::etcd::CALL_TIMEOUT;
 
 const INTERVAL: Duration = Duration::from_secs(15);
 const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(100);
-/// Measurements expire after so many intervals without a new one. An idle member syncs nothing, and neither does a stalled disk.
+/// Measurements expire after this many intervals without a new one. An idle member syncs nothing, and neither does a
+/// stalled disk.
 const MAX_IDLE_INTERVALS: u32 = 4;
 const LOG_SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
 const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";

@@ -48,7 +48,7 @@ impl EtcdProcess {
         self.running.send_replace(config);
     }
 
-    /// How often etcd has started since this steward has.
+    /// How often etcd has started since this steward started.
     pub(crate) fn starts(&self) -> watch::Receiver<u64> {
         self.starts.subscribe()
     }

@@ -10,7 +10,7 @@ use super::status::now;
 pub fn start(status: &mut EtcdMemberStatus) {
     let mut restoration = Restoration {
         reason: Some(reason::JOINED_AS_LEARNER.to_owned()),
-        message: Some("gets the data from the leader".to_owned()),
+        message: Some("receiving the data from the leader".to_owned()),
         // This is kept, because a later restore has to raise the revision above that of the last one.
         raised_to: status.last_restoration.as_ref().and_then(|last| last.raised_to),
         ..Restoration::started(RestorationType::FromLeader, now())

@@ -316,9 +316,9 @@ impl Monitor {
             status.crash_loop = None;
         });
         if *self.quorum_lost.borrow() {
-            self.set_not_ready(condition::NO_QUORUM, "etcd completes no linearizable read");
+            self.set_not_ready(condition::NO_QUORUM, "etcd can't complete a linearizable read");
         } else {
-            let message = "etcd serves, and refuses the steward's login";
+            let message = "etcd is serving, but refuses the steward's login";
             status.set_condition(
                 condition::READY,
                 ConditionStatus::True,
@@ -341,7 +341,7 @@ impl Monitor {
                     .update(|status| status.crash_loop.clone_from(&crashes.report));
                 self.set_not_ready_because(crashes.reason, &crashes.message, crashes.cause);
             }
-            None => self.report_silent("etcd doesn't run"),
+            None => self.report_silent("etcd isn't running"),
         }
     }
 
@@ -365,7 +365,7 @@ impl Monitor {
     fn clear_role(&mut self, why: &str) {
         self.reported_percent = None;
         if self.alive.send_if_modified(|alive| mem::replace(alive, false)) {
-            warn!(why, "etcd is silent");
+            warn!(why, "etcd doesn't answer");
         }
         self.context.status.update(|status| {
             status.role.take_if(|role| *role != MemberRole::Learner);
@@ -402,7 +402,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_restarted_steward_keeps_ready_until_it_has_asked_etcd() {
         for (running, expected) in [
-            (None, "etcd doesn't run"),
+            (None, "etcd isn't running"),
             (Some(ConfigHash::from("abc")), "status of etcd"),
         ] {
             let context = MemberContext::unreachable();

@@ -134,7 +134,7 @@ impl PeerUrls {
             PeerUrlUpdate::Refused(refusal) => {
                 let refusal = refusal.to_string();
                 if last_refusal.replace(refusal.clone()).as_ref() != Some(&refusal) {
-                    warn!(refusal, "the cluster isn't told this member's new peer URLs");
+                    warn!(refusal, "not updating this member's peer URLs in the cluster");
                     self.context
                         .kubernetes
                         .warning_event("UpdatePeerURLs", "PeerURLsNotUpdated", &refusal)

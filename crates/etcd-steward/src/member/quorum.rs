@@ -26,7 +26,10 @@ impl Voters {
 impl fmt::Display for Voters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (total, serving, quorum) = (self.total, self.serving, self.quorum());
-        write!(f, "of {total} voters {serving} serve, and {quorum} are needed")
+        write!(
+            f,
+            "the number of serving voters is {serving} of {total}, and a quorum needs {quorum}"
+        )
     }
 }
 
@@ -70,6 +73,9 @@ mod tests {
             );
         }
         let text = Voters { total: 4, serving: 2 }.to_string();
-        assert_eq!(text, "of 4 voters 2 serve, and 3 are needed");
+        assert_eq!(
+            text,
+            "the number of serving voters is 2 of 4, and a quorum needs 3"
+        );
     }
 }

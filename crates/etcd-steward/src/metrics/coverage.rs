@@ -33,19 +33,20 @@ impl CoverageMetrics {
             required: register(
                 r,
                 "etcdbr_snapshot_required",
-                "1 while there are changes that no snapshot has (`Incr`), or that no full snapshot has (`Full`)",
+                "1 while there are changes that no snapshot contains (`Incr`), or that no full snapshot \
+                 contains (`Full`)",
                 Family::default(),
             ),
             uncovered: register(
                 r,
                 "etcdbr_uncovered_revisions",
-                "Revisions of the cluster that no stored snapshot has",
+                "Revisions of the cluster that no stored snapshot contains",
                 Gauge::default(),
             ),
             covered: register(
                 r,
                 "etcdbr_backup_covered_timestamp_seconds",
-                "When the backups last had all revisions, in seconds since 1970",
+                "When the backups last contained all revisions, in seconds since 1970",
                 OptionalGauge::default(),
             ),
             watch_behind: register(

@@ -40,7 +40,12 @@ impl MemberMetrics {
     pub(super) fn register(registrar: &mut Registrar<'_>) -> Self {
         let r = registrar;
         let metrics = Self {
-            cluster_size: register(r, "etcdbr_cluster_size", "Wanted members", Gauge::default()),
+            cluster_size: register(
+                r,
+                "etcdbr_cluster_size",
+                "Desired number of members",
+                Gauge::default(),
+            ),
             is_learner: register(
                 r,
                 "etcdbr_is_learner",
@@ -56,7 +61,7 @@ impl MemberMetrics {
             caught_up: register(
                 r,
                 "etcdbr_member_caught_up_ratio",
-                "How far a learner has come with its data, from 0 to 1; 1 for a member that votes",
+                "A learner's progress in catching up, from 0 to 1; 1 for a member that votes",
                 Gauge::default(),
             ),
             validations: Durations::register(

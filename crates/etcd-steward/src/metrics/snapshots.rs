@@ -37,7 +37,7 @@ impl SnapshotMetrics {
             durations: Durations::register(
                 r,
                 "etcdbr_snapshot_duration_seconds",
-                "From the start of a snapshot until it is stored, or has failed",
+                "Time from the start of a snapshot until it is stored, or has failed",
             ),
             failures: register(
                 r,
@@ -54,7 +54,7 @@ impl SnapshotMetrics {
             verifications: Durations::register(
                 r,
                 "etcdbr_verification_duration_seconds",
-                "Reading a stored snapshot back",
+                "Time to read a stored snapshot back",
             ),
             chain_verified: register(
                 r,

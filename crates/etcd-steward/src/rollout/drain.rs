@@ -38,8 +38,11 @@ impl Rollout {
                     // The member stays drained until the caller releases the request, or the request expires.
                     return std::future::pending().await;
                 }
-                Ok(false) => info!("the clients stay: etcd can't be restarted now"),
-                Err(error) => info!(error = service::error_chain(&error), "the clients stay"),
+                Ok(false) => info!("not draining this member: etcd can't be restarted now"),
+                Err(error) => info!(
+                    error = service::error_chain(&error),
+                    "failed to drain this member"
+                ),
             }
             drain.answer(DrainState::Skipped);
         };

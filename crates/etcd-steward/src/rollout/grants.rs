@@ -1,4 +1,4 @@
-//! Decides whether somebody has lost the right to read keys. Pure.
+//! Decides whether somebody has lost the right to read keys. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ const ANONYMOUS: &str = "anonymous";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Grants(BTreeMap<String, BTreeSet<Range>>);
 
-/// The default has all keys.
+/// The default covers all keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Range {
     start: Vec<u8>,
@@ -46,7 +46,7 @@ impl Grants {
         Self([("unknown".to_owned(), [Range::default()].into())].into())
     }
 
-    /// The grants of EtcdUsers. Other users are somebody else's business.
+    /// The grants of EtcdUsers. Druid doesn't manage the other users.
     fn of_users(accounts: &Accounts) -> Self {
         let users = accounts
             .users

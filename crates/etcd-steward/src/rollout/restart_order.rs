@@ -77,7 +77,7 @@ pub(super) fn decide_drain(own: OwnMember, mut peers: Vec<Peer>, listed: usize) 
     // The mounted configuration may still have a member that was removed.
     peers.retain(|peer| peer.id != 0);
     if listed < MIN_VOTERS || listed != peers.len() + 1 {
-        return RestartDecision::Wait("the cluster isn't known to have a voter to spare".to_owned());
+        return RestartDecision::Wait("the cluster might lose its quorum without this member".to_owned());
     }
     // Treating all peers as updated switches the order off, and keeps the other checks.
     for peer in &mut peers {

@@ -45,7 +45,7 @@ const MAX_RECORD_BYTES: u64 = 16 << 20;
 /// A restart that is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Due {
-    /// Which start of etcd it is about. After the next one, it is void.
+    /// The start of etcd that this applies to. The next start makes it obsolete.
     start: u64,
     at: Instant,
 }
@@ -78,7 +78,7 @@ impl Record {
         replace_file(file, &serde_json::to_vec(self)?)
     }
 
-    /// How long the restart for a revocation waits that is noticed `now`.
+    /// How long to wait before restarting for a revocation that is noticed `now`.
     fn delay(&self, members: usize, now: Timestamp) -> Duration {
         let pause = MIN_PAUSE.max(PAUSE_PER_MEMBER * u32::try_from(members).unwrap_or(0));
         let passed = self.settled_at.map_or(pause, |settled| {
@@ -134,7 +134,7 @@ impl Rollout {
     pub(super) async fn follow_revocation(&self, due: Due) -> Result<Option<Duration>, RolloutError> {
         let mut starts = self.context.etcd.starts();
         let left = due.at.saturating_duration_since(Instant::now());
-        // A member whose pause lasts doesn't report a wait, because the members after it would wait for it.
+        // A member that is still in its pause doesn't report a wait, because the members after it would wait for it.
         if *starts.borrow_and_update() != due.start || left > BATCH_DELAY {
             return Ok(None);
         }

@@ -115,7 +115,7 @@ impl Api {
     ) -> Result<watch::Receiver<Operation>, ApiError> {
         check_request_id(&wanted.request_id)?;
         if wanted.min_quota_percent > 100 {
-            return Err(invalid("minQuotaPercent", "more than 100"));
+            return Err(invalid("minQuotaPercent", "must not be more than 100"));
         }
         let maintenance = self.maintenance.clone();
         let threshold = Threshold {
@@ -143,7 +143,12 @@ impl Api {
         let backups = self.backups.clone().filter(|_| !wanted.force);
         let operation = self.operations.start(&request, |progress| async move {
             if let Some(mut backups) = backups.filter(|backups| backups.state.borrow().reads_database) {
-                progress.report("waits until a full snapshot is read", 0, 0, "members");
+                progress.report(
+                    "waiting until a full snapshot has been read from etcd",
+                    0,
+                    0,
+                    "members",
+                );
                 // Without a sender, there are no backups any more.
                 let _ = backups.state.wait_for(|state| !state.reads_database).await;
             }
@@ -268,7 +273,7 @@ fn require_no_marks(marks: SnapshotMarks) -> Result<(), ApiError> {
     if marks.accepts_fewer_keys {
         return Err(invalid(
             "acceptFewerKeys",
-            "only a full snapshot can take the place of what was before",
+            "only a full snapshot can accept a lower number of keys",
         ));
     }
     Ok(())
@@ -322,7 +327,9 @@ fn restored_subject(wanted: &RestoreKeysRequest) -> Result<Subject, ApiError> {
     let objects = match (wanted.prefix.as_str(), wanted.key.as_str(), &wanted.objects) {
         (prefix, "", None) => return Ok(Subject::Keys(keys::selection(prefix, false))),
         ("", key, None) => return Ok(Subject::Keys(keys::selection(key, true))),
-        ("", "", Some(_)) if wanted.exact => return Err(invalid("exact", "is only for keys")),
+        ("", "", Some(_)) if wanted.exact => {
+            return Err(invalid("exact", "applies only to keys, not to objects"));
+        }
         ("", "", Some(objects)) => objects,
         _ => return Err(invalid("prefix", "set only one of prefix, key and objects")),
     };

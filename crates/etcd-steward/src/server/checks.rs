@@ -47,7 +47,7 @@ impl Api {
         let obstacle = match timeout(STORE_TIMEOUT, probe).await {
             Ok(Ok(())) => String::new(),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("the store hasn't taken a small object within {STORE_TIMEOUT:?}"),
+            Err(_) => format!("the store hasn't accepted a small test object within {STORE_TIMEOUT:?}"),
         };
         self.checks.store_obstacle.send_replace(obstacle.clone());
         CheckStoreResponse {

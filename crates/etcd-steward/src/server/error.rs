@@ -20,7 +20,10 @@ pub(super) enum ApiError {
         parameter: &'static str,
         message: String,
     },
-    #[error("this member has no backup store: set spec.backup.store, or wait until that has reached the pod")]
+    #[error(
+        "this member has no backup store: set spec.backup.store, or wait until that setting has reached the \
+         pod"
+    )]
     NoStore,
     /// The steward with this URL owns the backups.
     #[error("the steward beside the leader owns the backups: ask {0}")]
@@ -31,14 +34,16 @@ pub(super) enum ApiError {
     OwnerUnknown,
     /// This steward is beside the leader, and its configuration or its pod is older than the Etcd.
     #[error(
-        "the members don't store their backups in {wanted} yet, but in {}. They get its configuration within \
-         two minutes, and its Secret when their pods are replaced: see the condition AllMembersUpdated",
+        "the members don't store their backups in {wanted} yet, but in {}. They get the new store's \
+         configuration within two minutes, and its Secret when their pods are replaced: see the condition \
+         AllMembersUpdated",
         .current.as_deref().unwrap_or("no store")
     )]
     OtherStore { wanted: String, current: Option<String> },
     #[error(
-        "the members don't have the keys or the store's address that the Secrets of spec.backup have. They get a new \
-         content within two minutes, and another Secret when their pods are replaced: see the condition AllMembersUpdated"
+        "the members don't use the keys or the store's address from the Secrets of spec.backup yet. They \
+         get the changed content of a Secret within two minutes, and a different Secret when their pods are \
+         replaced: see the condition AllMembersUpdated"
     )]
     OtherSecrets,
     #[error(
@@ -48,7 +53,7 @@ pub(super) enum ApiError {
     /// This steward is beside the leader, and can't take over the backups.
     #[error("{message}")]
     BackupsFailing { reason: &'static str, message: String },
-    #[error("no operation {0:?}: it is forgotten, or another steward's")]
+    #[error("no operation {0:?}: this steward no longer remembers it, or it belongs to another steward")]
     UnknownOperation(String),
     /// A call of the store or of etcd failed, or an operation.
     #[error("{message}")]
@@ -83,7 +88,7 @@ impl From<RequestIdReused> for ApiError {
     fn from(RequestIdReused(operation): RequestIdReused) -> Self {
         Self::InvalidArgument {
             parameter: "requestId",
-            message: format!("operation {operation} has this key, with other parameters"),
+            message: format!("operation {operation} already uses this ID, with other parameters"),
         }
     }
 }

@@ -59,7 +59,7 @@ pub(super) fn routes(api: Api) -> Router {
             Problem::new(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "MethodNotAllowed",
-                "this path doesn't take that method",
+                "this path doesn't support that method",
             )
         })
         .layer(middleware::from_fn(reject_bodies))
@@ -118,7 +118,7 @@ impl Parameters {
         if let Some(key) = headers.get("idempotency-key") {
             let key = key
                 .to_str()
-                .map_err(|_| invalid("Idempotency-Key: only visible ASCII characters are taken"))?;
+                .map_err(|_| invalid("Idempotency-Key: only visible ASCII characters are allowed"))?;
             if !parameters.request_id.is_empty() && parameters.request_id != key {
                 return Err(invalid("requestId: it differs from the header Idempotency-Key"));
             }

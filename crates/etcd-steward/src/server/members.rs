@@ -76,7 +76,7 @@ impl Api {
         if name.is_empty() || (name == self.context.member.name && !may_leave) {
             return Err(ApiError::InvalidArgument {
                 parameter: "name",
-                message: "name another member than that of this steward".to_owned(),
+                message: "name a member other than this steward's own".to_owned(),
             });
         }
         let is_named = |listed: &etcd_client::Member| self.name_of(listed) == name;

@@ -139,7 +139,8 @@ impl Api {
             error.is_unauthenticated() || (error.is_login_refused() && context.connector.authenticates())
         };
         if revision.as_ref().is_err_and(has_refused_password) {
-            let message = "etcd refuses the password in spec.etcd.authSecretRef: restored data needs the one that it had then";
+            let message = "etcd refuses the password in spec.etcd.authSecretRef: restored data needs the password \
+                 that was valid when the backup was taken";
             let refused = Condition::new(
                 condition::READY,
                 ConditionStatus::False,

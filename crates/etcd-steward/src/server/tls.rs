@@ -297,7 +297,9 @@ fn add_roots(roots: &mut RootCertStore, ca: &Path) -> Result<(), TlsError> {
 fn pem_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&content(path)?).collect();
     match certificates {
-        Ok(certificates) if certificates.is_empty() => Err(invalid(path, &"no certificate in it")),
+        Ok(certificates) if certificates.is_empty() => {
+            Err(invalid(path, &"the file contains no certificate"))
+        }
         Ok(certificates) => Ok(certificates),
         Err(error) => Err(invalid(path, &error)),
     }

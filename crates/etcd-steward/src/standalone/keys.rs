@@ -26,7 +26,7 @@ use crate::{
 pub enum Verb {
     #[command(flatten)]
     Read(Box<KeysVerb>),
-    /// Write the keys that a prefix had at a point into a running etcd. Shows them first, and asks.
+    /// Restore the keys under a prefix from the backups into a running etcd, after a preview and a confirmation.
     Restore(Box<KeysArgs>),
 }
 
@@ -34,22 +34,23 @@ pub enum Verb {
 pub enum VerbForObjects {
     #[command(flatten)]
     Read(Box<ObjectsVerb>),
-    /// Bring deleted or overwritten objects back into a running cluster, with their UIDs. Shows them first, and asks.
+    /// Restore deleted or overwritten objects with their UIDs into a running cluster, after a preview and a
+    /// confirmation.
     Restore(Box<ObjectsArgs>),
 }
 
 #[derive(Debug, clap::Args)]
 pub struct KeysArgs {
-    /// What the keys begin with. Write any byte as \xNN.
+    /// Prefix of the keys to restore. Write any byte as \xNN.
     #[arg(id = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     prefix: String,
-    /// Only the key of exactly this name, and not all keys that begin with it.
+    /// Restore only the key with exactly this name, instead of all keys with this prefix.
     #[arg(long)]
     single: bool,
     /// The state to take the keys from: a time like "10m ago", a revision, or the name of a snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     at: Point,
-    /// Make the prefix exactly what it was: overwrite, and also delete the keys that came later.
+    /// Restore the exact state of the prefix: overwrite changed keys, and delete keys that were created later.
     #[arg(long)]
     exact: bool,
     #[command(flatten)]
@@ -60,8 +61,8 @@ pub struct KeysArgs {
 pub struct ObjectsArgs {
     #[command(flatten)]
     objects: SelectorArgs,
-    /// The state to take the objects from: a time like "10m ago", a revision, or the name of a snapshot. By default, that of
-    /// each object just before its last deletion began.
+    /// The state to take the objects from: a time like "10m ago", a revision, or the name of a snapshot. By
+    /// default, each object is restored as it was just before its last deletion began.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     at: Option<Point>,
     #[command(flatten)]
@@ -70,16 +71,16 @@ pub struct ObjectsArgs {
 
 #[derive(Debug, clap::Args)]
 struct Args {
-    /// The timeline of that point, as `list` shows it. Needed only if the store has several that could be meant.
+    /// The timeline to restore from, as `list` shows it. Needed only if several timelines in the store match.
     #[arg(long, value_name = "ID")]
     timeline: Option<String>,
-    /// Also write what exists with another value.
+    /// Also overwrite keys or objects that exist with a different value.
     #[arg(long)]
     overwrite: bool,
     /// Only show what would be written.
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// Don't ask.
+    /// Don't ask for confirmation.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -89,13 +90,13 @@ struct Args {
     /// Folder for the uncompressed full snapshot and the selected keys.
     #[arg(long, value_name = "FOLDER", default_value_os_t = env::temp_dir())]
     temp_dir: PathBuf,
-    /// etcd's quota. By default the one that etcd tells, or 2 GiB for etcd 3.5, which doesn't.
+    /// etcd's quota. Default: the quota that etcd reports, or 2 GiB for etcd 3.5, which reports none.
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1..))]
     quota: Option<u64>,
-    /// etcd's flag of this name, if it has one.
+    /// The value of etcd's --max-txn-ops, if etcd runs with that flag.
     #[arg(long, value_name = "N")]
     max_txn_ops: Option<usize>,
-    /// etcd's flag of this name, if it has one.
+    /// The value of etcd's --max-request-bytes, if etcd runs with that flag.
     #[arg(long, value_name = "BYTES")]
     max_request_bytes: Option<usize>,
 }
@@ -167,12 +168,12 @@ async fn restore(
     }
     let mut undo = None;
     if is_exact || preview.loses_values() {
-        note("checking that the backups have the values that will be given up");
+        note("checking that the backups contain the values that will be overwritten or deleted");
         let stored = restore
             .site
             .wait_until_stored(restore.subject.prefix(), preview.cluster_revision);
         let timeline = Box::pin(stored).await.map_err(explained)?;
-        // The way back must be known even if the command is interrupted.
+        // The user must learn how to undo the restore, even if the command is interrupted.
         note(undo.insert(preview.undo(timeline.as_deref())));
     }
     restore.consent = looked.preview;
@@ -181,7 +182,8 @@ async fn restore(
     args.common.output.print(&done)?;
     if done.is_inexact() {
         return Err(failed(
-            "clients have changed keys after the preview, so the prefix isn't what it was: stop them, and run the command again",
+            "clients have changed keys after the preview, so the keys under the prefix don't match the \
+             restore point exactly: stop the clients, and run the command again",
         ));
     }
     Ok(Exit::Done)
@@ -197,16 +199,18 @@ fn explained(error: KeyRestoreError) -> CliError {
     match error {
         KeyRestoreError::Backups(refusal) => (*refusal).into(),
         KeyRestoreError::QuotaTooSmall { size, quota } => failed(format!(
-            "with the keys, the database would have {} MiB, which leaves other clients too little of the quota of {} MiB: name \
-             etcd's real quota with --quota, compact and defragment, or choose a longer prefix",
+            "with the restored keys, the database would grow to {} MiB, which leaves other clients too \
+             little of the quota of {} MiB: pass etcd's actual quota with --quota, compact and defragment, \
+             or choose a longer prefix",
             size.div_ceil(1 << 20),
             quota >> 20
         )),
         KeyRestoreError::RequestTooLarge { key, .. } => failed(format!(
-            "key {key} needs a larger request than etcd accepts: name etcd's real --max-request-bytes, or choose a prefix without it"
+            "key {key} needs a larger request than etcd accepts: pass etcd's actual limit with \
+             --max-request-bytes, or choose a prefix that excludes this key"
         )),
         KeyRestoreError::NoDeletion { searched, near_names } => failed(format!(
-            "{searched}: to take back a change, add --at and --overwrite{near_names}"
+            "{searched}: to undo a change, add --at and --overwrite{near_names}"
         )),
         KeyRestoreError::NoObjects { ref near_names, .. } => failed(format!("{error}{near_names}")),
         KeyRestoreError::Obstacle(Obstacle::NoNamespace(name)) => failed(format!(
@@ -217,7 +221,7 @@ fn explained(error: KeyRestoreError) -> CliError {
              namespace/{name} with --overwrite"
         )),
         KeyRestoreError::Obstacle(Obstacle::BlockedNamespace { name, cause }) => failed(format!(
-            "the namespace {name} can't come back, so nothing was written: {cause}"
+            "the namespace {name} can't be restored, so nothing was written: {cause}"
         )),
         error => failed(error),
     }
@@ -225,7 +229,7 @@ fn explained(error: KeyRestoreError) -> CliError {
 
 /// Fails unless the user types `word`. A loss of values takes more thought than `y`.
 async fn confirm(word: &str) -> Result<(), CliError> {
-    note(&format!("Type {word} to go on:"));
+    note(&format!("Type {word} to continue:"));
     let answer = spawn_blocking(|| io::stdin().lines().next()).await?;
     let answer = answer.transpose().map_err(CliError::io("read the answer"))?;
     match answer.map(|answer| answer.trim().to_lowercase()) {

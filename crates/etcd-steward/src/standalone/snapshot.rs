@@ -44,7 +44,7 @@ pub struct Args {
     continuous: Continuous,
     #[command(flatten)]
     retention: RetentionArgs,
-    /// `text` or `json`.
+    /// Format of the logs: `text` or `json`.
     #[arg(long, value_name = "FORMAT", env = "DRUID_LOG_FORMAT", default_value = "text")]
     log_format: String,
     /// Filter directives for logs.
@@ -54,19 +54,19 @@ pub struct Args {
 
 #[derive(Debug, clap::Args)]
 struct Continuous {
-    /// When full snapshots are taken, as for cron. Default: each hour.
+    /// Cron schedule of the full snapshots. Default: every hour.
     #[arg(long, value_name = "SCHEDULE", value_parser = |text: &str| CronSchedule::new(text).parse())]
     full_snapshot_schedule: Option<Schedule>,
     /// How often new writes are stored. Default: 20s.
     #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<u64, 1>)]
     delta_snapshot_period: Option<u64>,
-    /// The time that etcd has to send a full snapshot. Default: 15m.
+    /// Time limit for etcd to send a full snapshot. Default: 15m.
     #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<u64, 1>)]
     snapshot_timeout: Option<u64>,
-    /// Let retention go on, although this full snapshot has lost most keys. The log names it.
+    /// Let retention continue although this full snapshot has lost most keys. The log shows the snapshot's name.
     #[arg(long, value_name = "SNAPSHOT")]
     accept_fewer_keys: Option<SnapshotName>,
-    /// Address of health and metrics, plain HTTP.
+    /// Address for health checks and metrics, in plain HTTP.
     #[arg(long, value_name = "ADDRESS", default_value_t = SocketAddr::from(([127, 0, 0, 1], port::STEWARD_HEALTH)))]
     listen_health: SocketAddr,
 }
@@ -90,7 +90,7 @@ async fn back_up(args: Args) -> Result<Exit, CliError> {
     let stop = signal::shutdown().map_err(CliError::io("listen for signals"))?;
     let temp = &args.snapshot.temp_dir;
     let scratch = match Scratch::new(temp) {
-        // Retention may free this disk, so the steward does without a folder of its own.
+        // Retention may free this disk, so the steward continues without a folder of its own.
         Err(error) if is_out_of_space(&error) => None,
         made => Some(made.map_err(CliError::io(format!("make a folder in {}", temp.display())))?),
     };

@@ -77,7 +77,8 @@ async fn previous_status(
     };
     tokio::select! {
         status = timeout(PREVIOUS_STATUS_TIMEOUT, read) => Ok(status.unwrap_or_else(|_| {
-            warn!("this member's EtcdMember can't be read: going on without, and publishing nothing before it can");
+            warn!("this member's EtcdMember can't be read: continuing without it, and publishing no status \
+                 until it can be read");
             EtcdMemberStatus::default()
         })),
         () = shutdown.cancelled() => bail!("told to stop before the Kubernetes API answered"),

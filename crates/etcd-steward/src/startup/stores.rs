@@ -184,7 +184,7 @@ fn size_limit(file: impl Fn() -> PathBuf, backup: BackupSpec, is_strict: bool) -
             Ok(quota) => known.store(quota, Ordering::Relaxed),
             Err(error) => warn!(
                 error = error_chain(&error),
-                "the size limit of snapshots can't follow etcd's quota"
+                "failed to read etcd's quota, so the size limit of snapshots isn't updated"
             ),
         }
         let quota = known.load(Ordering::Relaxed);

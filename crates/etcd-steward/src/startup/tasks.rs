@@ -46,7 +46,7 @@ impl Tasks {
             let error = match AssertUnwindSafe(work).catch_unwind().await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error.context(name),
-                Err(_) => anyhow!("{name}: a panic, see above"),
+                Err(_) => anyhow!("{name}: panicked, see the log above"),
             };
             error!("a part of the steward failed, stopping: {error:#}");
             let _ = tasks.first_error.set(error);
@@ -92,7 +92,7 @@ mod tests {
         let panicking = Tasks::default();
         panicking.spawn("monitor", async { panic!("bug") });
         let error = panicking.finished().await.unwrap_err().to_string();
-        assert!(error.contains("monitor: a panic"), "{error}");
+        assert!(error.contains("monitor: panicked"), "{error}");
 
         let stopped = Tasks::default();
         stopped.spawn("API", async {});

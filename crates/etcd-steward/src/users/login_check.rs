@@ -160,7 +160,7 @@ fn describe(
     let has_foreign_voters = super::require_no_foreign_voters(context).is_err();
     let remedy = match authentication {
         _ if has_foreign_voters => "correct spec.etcd.authSecretRef, or its Secret",
-        Some(true) => "Druid makes its user again",
+        Some(true) => "Druid recreates its user",
         Some(false) | None => "set spec.etcd.authentication to true, or correct spec.etcd.authSecretRef",
     };
     match access {
@@ -169,20 +169,22 @@ fn describe(
         Access::Fallback(..) if authentication.is_some() && !has_foreign_voters => None,
         Access::Fallback(login, why) => {
             let user = login.user();
-            let message =
-                format!("etcd refuses the login in the spec ({why}). Druid goes on as user {user}: {remedy}");
+            let message = format!(
+                "etcd refuses the login in the spec ({why}). Druid continues as user {user}: {remedy}"
+            );
             Some((condition::LOGIN_REFUSED, message))
         }
         Access::LockedOut(why) => {
             let remedy = match Refusal::of_own_member(context).as_ref().or(unlock_refusal) {
                 Some(refusal) if !has_foreign_voters => format!(
-                    "Druid doesn't make its user without a login, because {refusal}. Name a Secret with the login of a \
-                     user that has the role root in spec.etcd.authSecretRef"
+                    "Druid doesn't create its user without a login, because {refusal}. Name a Secret with \
+                     the login of a user that has the role root in spec.etcd.authSecretRef"
                 ),
                 _ => remedy.to_owned(),
             };
-            let message =
-                format!("etcd has authentication on, and refuses each login of Druid ({why}): {remedy}");
+            let message = format!(
+                "etcd has authentication enabled, and refuses all of Druid's logins ({why}): {remedy}"
+            );
             Some((condition::LOCKED_OUT, message))
         }
     }

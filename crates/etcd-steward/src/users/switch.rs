@@ -97,7 +97,7 @@ impl AuthSwitch {
             let has_led = self.context.status.read(leads);
             if let Err(error) = Box::pin(self.check(has_led)).await {
                 let note = error_chain(&error);
-                warn!(error = note, "failed to follow spec.etcd.authentication");
+                warn!(error = note, "failed to apply spec.etcd.authentication");
                 if retries.failures() >= TOLERATED_FAILURES {
                     self.context
                         .kubernetes

@@ -118,7 +118,7 @@ pub(super) async fn unlock(
     let version = context.etcd.version().borrow().clone();
     for change in changes::to_enabled(accounts, password, []) {
         if let Some(request) = request(&change, &hash, accounts.state.revision) {
-            warn!(?change, "ending a lock-out through the port for peers");
+            warn!(?change, "ending a lock-out through etcd's peer port");
             let proposed = port.propose(own_id, &version, request.encode_to_vec()).await;
             proposed.map_err(UsersError::Unlock)?;
         }

@@ -102,7 +102,7 @@ impl Identity {
                 Ok(found) if Self::is_valid(&found) => Ok(Some(found)),
                 // Not the parser's error: it quotes the file, which may be a link to a secret.
                 _ => Err(VolumeError::at("understand", &file)(io::Error::other(
-                    "it isn't what a steward writes",
+                    "the file isn't in the format that a steward writes",
                 ))),
             },
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -156,7 +156,7 @@ impl Identity {
                 namespace.trim()
             ))),
             Ok(_) => Ok(ClaimedBy::Other(format!(
-                "somebody else: {SAFE_GUARD} on it names no namespace"
+                "an unknown owner: the file {SAFE_GUARD} on the volume names no namespace"
             ))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(ClaimedBy::Nobody),
             Err(error) => Err(VolumeError::at("read", &file)(error)),

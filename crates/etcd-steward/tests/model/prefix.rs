@@ -30,7 +30,7 @@ pub(crate) struct Setting {
 pub(crate) enum Step {
     Write,
     FullSnapshot,
-    /// Production is restored in place, to the state of so many writes ago.
+    /// Production is restored in place, to the state of this many writes ago.
     Restore {
         back: usize,
         raises_revision: bool,
@@ -39,9 +39,9 @@ pub(crate) enum Step {
     Recreate,
     /// A stranger begins to store below the prefix.
     Arrive(Stranger),
-    /// The newest stranger writes so many keys, and stores them.
+    /// The newest stranger writes this many keys, and stores them.
     StrangerWrites(usize),
-    /// The clock of production's steward is wrong by so many hours from now on.
+    /// The clock of production's steward is wrong by this many hours from now on.
     Clock(i64),
     /// Production's steward stalls, or goes on.
     ToggleStall,

@@ -116,7 +116,7 @@ async fn compare(
     let is_missing = full_presence::is_missing(context, full).await;
     if is_missing.map_err(ReadError::Failed)? {
         return Ok(Continuity::Unproven(format!(
-            "the store lists {}, but doesn't have it",
+            "the store lists {}, but the object doesn't exist",
             full.name
         )));
     }
@@ -129,7 +129,7 @@ async fn compare(
             Some(cluster) if *cluster == own => newest_metadata = metadata,
             Some(cluster) => {
                 return Ok(Continuity::Other(format!(
-                    "{name} is of cluster {cluster}, this is {own}"
+                    "{name} belongs to cluster {cluster}, but this is cluster {own}"
                 )));
             }
             // A delta has no manifest if the backup owner lost the leadership between the two uploads. The delta's last
@@ -137,7 +137,7 @@ async fn compare(
             None if name.kind == SnapshotKind::Delta => {}
             None => {
                 return Ok(Continuity::Unproven(format!(
-                    "no manifest says of which cluster {name} is"
+                    "no snapshot manifest says which cluster {name} belongs to"
                 )));
             }
         }
@@ -181,7 +181,7 @@ async fn compare_full(
         && found != expected
     {
         return Ok(Continuity::Other(format!(
-            "{name} has {expected} keys at revision {revision}, this cluster has {found}"
+            "the number of keys at revision {revision} is {expected} in {name}, but {found} in this cluster"
         )));
     }
     let Some(event) = metadata.last_event.as_ref() else {
@@ -217,7 +217,7 @@ fn by_last_event(happened: Option<bool>, name: &SnapshotName) -> Continuity {
     match happened {
         Some(true) => Continuity::Own,
         Some(false) => Continuity::Other(format!(
-            "the last event of {name}, at revision {revision}, never happened here"
+            "the last event of {name}, at revision {revision}, never happened in this cluster"
         )),
         None => Continuity::Unproven(format!(
             "etcd has compacted revision {revision}, with which {name} ends"
@@ -239,7 +239,7 @@ pub(in crate::backup) async fn last_event_happened(
 async fn read_last_event(context: &BackupContext, delta: &StoredSnapshot) -> Result<Event, ReadError> {
     match delta::last_event(&context.store, delta).await {
         Ok(Some(event)) => Ok(event),
-        Ok(None) => Err(ReadError::Unusable(format!("{}: it is empty", delta.name))),
+        Ok(None) => Err(ReadError::Unusable(format!("{}: the delta is empty", delta.name))),
         Err(error) => Err(ReadError::new(context, &delta.name, error)),
     }
 }

@@ -41,10 +41,13 @@ impl ExternalSnapshots {
             match check_continuity(context, &state, full).await? {
                 Continuity::Own => return Ok(Some(full.clone())),
                 Continuity::Other(why) => {
-                    warn!(name = %full.name, why, "ignoring a full snapshot of another history");
+                    warn!(name = %full.name, why, "ignoring a full snapshot that doesn't match this cluster's data");
                 }
                 Continuity::Unproven(why) => {
-                    info!(name = %full.name, why, "ignoring a full snapshot: nothing shows that it is of this history");
+                    info!(
+                        name = %full.name, why,
+                        "ignoring a full snapshot: nothing shows that it was taken from this cluster"
+                    );
                 }
             }
             self.rejected.insert(full.name.clone());

@@ -1,9 +1,9 @@
-//! Decides to which timeline the snapshots of a cluster belong that Druid doesn't run.
+//! Decides which timeline the snapshots belong to, for a cluster that Druid doesn't run.
 //!
-//! Each restore by Druid makes a new cluster ID, which serves as the ID of the timeline. Others restore without a word, and
-//! often keep the ID, which etcd derives from the peer URLs and a token. An empty member that starts in place of a lost one has
-//! it too. So the timelines of such a cluster have the IDs of its *generations*: first etcd's own, and after each restore a
-//! hash of the one before.
+//! Each restore by Druid makes a new cluster ID, which serves as the ID of the timeline. Other tools leave no record,
+//! and often keep the ID, which etcd derives from the peer URLs and a token. An empty member that starts in place of a
+//! lost one has it too. So the timelines of such a cluster have the IDs of its *generations*: first etcd's own, and
+//! after each restore a hash of the one before.
 //!
 //! # Invariants
 //!
@@ -45,13 +45,14 @@ use crate::{
 
 /// Later generations aren't looked for. That is a restore each day for 27 years.
 const MAX_GENERATIONS: usize = 10_000;
-/// A jump of so many revisions shows a restore. The usual bump is added to the restored revision, which is below the store's.
+/// A jump of this many revisions indicates a restore. The usual bump is added to the restored revision, which is below
+/// the store's.
 const RESTORED_FROM: i64 = MIN_REVISION_BUMP / 2;
 
 /// How a steward looks for the timeline of its etcd.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::backup) struct Search<'a> {
-    /// The ID that etcd tells.
+    /// The cluster ID that etcd reports.
     pub(in crate::backup) cluster: u64,
     /// The timeline that this steward has found last.
     pub(in crate::backup) followed: Option<&'a str>,
@@ -138,8 +139,8 @@ impl Search<'_> {
         candidates
     }
 
-    /// The evidence that etcd was restored since the `chain` of the listing was stored. A history that is merely compacted
-    /// is none.
+    /// The evidence that etcd was restored since the `chain` of the listing was stored. A compacted history alone is no
+    /// such evidence.
     async fn divergence(
         self,
         context: &BackupContext,
@@ -154,7 +155,7 @@ impl Search<'_> {
         let stored = chain.last_revision();
         if !(0..RESTORED_FROM).contains(&(current - stored)) {
             return Ok(Some(format!(
-                "it is at revision {current}, and its backups end at {stored}"
+                "etcd is at revision {current}, and its backups end at {stored}"
             )));
         }
         let mut continuity = Box::pin(continuity::check(context, full, newest)).await?;
@@ -189,7 +190,7 @@ async fn compare_keys(context: &BackupContext, listing: Listing) -> Result<Conti
     };
     let unproven = |error: &(dyn Error + 'static)| {
         Continuity::Unproven(format!(
-            "their keys can't be compared with etcd's: {}",
+            "the keys in the backups can't be compared with etcd's: {}",
             error_chain(error)
         ))
     };
@@ -202,7 +203,7 @@ async fn compare_keys(context: &BackupContext, listing: Listing) -> Result<Conti
     match stored_state::is_in_etcd(&context.etcd, &[], keys).await {
         Ok(true) => Ok(Continuity::Own),
         Ok(false) => Ok(Continuity::Other(format!(
-            "it had other keys than its backups at revision {revision}"
+            "etcd's keys differ from the backups at revision {revision}"
         ))),
         Err(ComparisonError::Etcd(error)) if !error.is_compacted() => Err(error.into()),
         Err(error) => Ok(unproven(&error)),

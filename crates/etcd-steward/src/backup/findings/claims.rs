@@ -61,7 +61,7 @@ impl PrefixClaims {
         let others = others.iter().map(|other| &other.timeline);
         let (earlier, later): (Vec<_>, Vec<_>) =
             others.partition(|other| begun.is_none_or(|own| own.came_after(other)));
-        // A record that is written late doesn't know how far a timeline was that has gone on beside this one.
+        // A record that is written late can't tell how far a concurrent timeline had come when this one began.
         let revision_before = |other: &Timeline| match begun {
             Some(own) if other.went_on_beside(own) => 0,
             _ => other.last_revision(),

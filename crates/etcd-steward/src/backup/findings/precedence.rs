@@ -134,7 +134,8 @@ pub(in crate::backup) fn must_yield_to<'a>(
 }
 
 /// Whether `other` is of an Etcd with another name, and nothing shows that a person wants this one to use its prefix. That
-/// is shown by a restore from one of `all`, which takes a consent, and by an earlier cluster of this Etcd among them.
+/// is shown by a restore from one of `all`, which needs the user's approval, and by an earlier cluster of this Etcd
+/// among them.
 fn is_foreign(own: &Timeline, other: &Timeline, all: &[ClusterBackups]) -> bool {
     let parent = own.record.as_ref().and_then(|record| record.parent.as_ref());
     let precedes = |stored: &ClusterBackups| {

@@ -172,8 +172,8 @@ async fn notify_unaware(context: &BackupContext, clusters: &PrefixClusters) {
 
 async fn report_shared(context: &BackupContext, cluster: &str, newest: &str) {
     let note = format!(
-        "{cluster} has begun to store its backups in {} too ({newest}), where this one was first. This one goes on; give \
-         the other Etcd another spec.backup.store.prefix",
+        "{cluster} has begun to store its backups in {} too ({newest}), where this cluster was first. This \
+         cluster's backups continue; give the other Etcd another spec.backup.store.prefix",
         context.store.location()
     );
     context.report_warning(PREFIX_SHARED, &note).await;

@@ -58,7 +58,10 @@ impl Backlog {
                 Ok(file) => delta.content = DeltaContent::Disk(file),
                 Err(error) => {
                     self.disk_failed = true;
-                    warn!(%error, folder = %self.folder.display(), "the scratch space takes no deltas, etcd holds events back");
+                    warn!(
+                        %error, folder = %self.folder.display(),
+                        "failed to write a delta to the scratch space, so further events wait in etcd"
+                    );
                 }
             }
         }

@@ -15,7 +15,7 @@ use tracing::debug;
 use crate::etcd::{EtcdError, revision, session::Session};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// The time of an event may be late by so much without a lower bound.
+/// An event that is read within this delay gets no lower bound for its time.
 const TOLERANCE: SignedDuration = SignedDuration::from_secs(3);
 
 #[derive(Debug)]

@@ -82,7 +82,9 @@ fn fail_waiters(waiters: impl IntoIterator<Item = Waiter>, error: BackupError) -
     let mut error = Some(error);
     for waiter in waiters {
         let cause = error.take();
-        let cause = cause.unwrap_or(BackupError::Abandoned("the one that it shared failed"));
+        let cause = cause.unwrap_or(BackupError::Abandoned(
+            "this request shared a snapshot with another request, and that snapshot failed",
+        ));
         let _ = waiter.send(Err(cause));
     }
     error

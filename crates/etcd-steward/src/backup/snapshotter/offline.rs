@@ -100,7 +100,7 @@ impl OfflineSnapshots {
         let stored = tokio::select! {
             taken = Box::pin(take) => taken,
             error = backups.failure(SnapshotKind::Full, Instant::now()) => Err(error),
-            _ = released => Err(BackupError::Abandoned("etcd starts again")),
+            _ = released => Err(BackupError::Abandoned("etcd is starting again")),
         }?;
         if !marks.is_final() {
             // This is the snapshot before a rewind. Clients are waiting, so the copy to the second store is left to the
@@ -109,7 +109,7 @@ impl OfflineSnapshots {
         }
         tokio::select! {
             () = Box::pin(secondary::copy_before_hibernation(&self.context)) => {}
-            () = self.member.etcd.released() => return Err(BackupError::Abandoned("etcd starts again")),
+            () = self.member.etcd.released() => return Err(BackupError::Abandoned("etcd is starting again")),
         }
         // The pod is deleted next, and the conditions of a hibernated Etcd are judged by this record.
         if let Err(error) = Box::pin(self.member.kubernetes.report_now(&self.context.status)).await {
@@ -141,7 +141,7 @@ impl OfflineSnapshots {
         let database = self.member.closed_database().map_err(FullError::Database)?;
         let database = database.ok_or(BackupError::Abandoned("etcd hasn't closed its database cleanly"))?;
         if database.cluster_id.map(|id| hex_id(id.0)) != self.context.cluster_id() {
-            return Err(BackupError::Abandoned("the database is of another cluster"));
+            return Err(BackupError::Abandoned("the database belongs to another cluster"));
         }
         Ok(Arc::new(database))
     }
@@ -168,7 +168,10 @@ impl OfflineSnapshots {
             let chain = self.newest_chain().await?;
             match &chain.full {
                 Some(full) if full.awaits_manifest(Timestamp::now()) => {
-                    info!(name = %full.name, "the last writes wait for the manifest of a full snapshot");
+                    info!(
+                        name = %full.name,
+                        "waiting for the manifest of a full snapshot before storing the last writes"
+                    );
                     sleep(MANIFEST_POLL_INTERVAL).await;
                 }
                 _ => return Ok(chain),
@@ -324,10 +327,12 @@ fn read_delta(
             Ok(())
         } else if !is_same_history {
             Err(BackupError::Abandoned(
-                "the newest backups are of another history",
+                "the newest backups don't match this cluster's data",
             ))
         } else if delta.compressed_len() > settings.memory_limit {
-            Err(BackupError::Abandoned("the backups lack more than a delta holds"))
+            Err(BackupError::Abandoned(
+                "the writes that the backups lack don't fit into one delta",
+            ))
         } else {
             delta.add(Event {
                 time: Some(now),

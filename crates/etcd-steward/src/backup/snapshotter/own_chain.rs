@@ -125,11 +125,11 @@ async fn continuable_chain(
         Continuity::Own => return Ok(without_unrestorable(chain)),
         Continuity::Other(why) => (
             HISTORY_DIFFERS,
-            format!("the newest backups are of another history: {why}"),
+            format!("the newest backups don't match this cluster's data: {why}"),
         ),
         Continuity::Unproven(why) => (
             HISTORY_UNPROVEN,
-            format!("nothing shows that the newest backups are of this cluster: {why}"),
+            format!("nothing shows that the newest backups belong to this cluster: {why}"),
         ),
     };
     let note = format!("{why}; a full snapshot begins a new chain");
@@ -200,7 +200,7 @@ pub(super) fn without_unrestorable(mut chain: NewestChain) -> NewestChain {
             } else {
                 "it has no manifest"
             };
-            warn!(name = %delta.name, after = end, why, "not counted, its revisions are stored again");
+            warn!(name = %delta.name, after = end, why, "ignoring a delta, and storing its revisions again");
         }
         follows
     });

@@ -23,7 +23,7 @@ pub(super) async fn confirm(
         Ok(found) => {
             let different = || {
                 let (sent, found) = (sent.size, found.size);
-                format!("sent {sent} bytes, {found} other ones were read back")
+                format!("the {found} bytes that were read back differ from the {sent} bytes that were sent")
             };
             (found != *sent).then(different)
         }
@@ -70,7 +70,7 @@ async fn digest(store: &SnapshotStore, stored: &StoredSnapshot) -> Result<Digest
             ErrorKind::EncryptionKeyMissing => Error::new(
                 ErrorKind::Corrupt,
                 format!("read {} back", stored.name),
-                "no key opens it",
+                "none of the encryption keys decrypts it",
             ),
             _ => error,
         })

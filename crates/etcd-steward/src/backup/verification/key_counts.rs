@@ -43,8 +43,8 @@ const SETTLED_INTERVAL: Duration = Duration::from_hours(1);
 /// The deltas up to a full snapshot are stored within two delta periods and this time.
 const DELTA_SLACK: SignedDuration = SignedDuration::from_mins(1);
 
-const ACCOUNTED_FOR: &str = "the newest full snapshot has at least half of the keys that the one before it or the deltas in \
-                             between let expect, or fewer were accepted";
+const ACCOUNTED_FOR: &str =
+    "the number of keys in the newest full snapshot is plausible, or a lower number was explicitly accepted";
 
 pub(in crate::backup) async fn run(context: &BackupContext) -> Infallible {
     let mut state = context.watch_state();
@@ -172,7 +172,7 @@ async fn report(context: &BackupContext, status: ConditionStatus, reason: &'stat
     if is_plausible && !was_plausible {
         info!(
             reason,
-            message, "the keys of the newest full snapshot are accounted for"
+            message, "the number of keys in the newest full snapshot is plausible again"
         );
         if let Some(kubernetes) = &context.kubernetes {
             kubernetes.normal_event("Verify", reason, message).await;

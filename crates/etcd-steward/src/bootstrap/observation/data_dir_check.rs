@@ -63,7 +63,7 @@ pub(super) async fn check_volume(
     };
     let is_inherited = found.uid != own.uid;
     if is_inherited {
-        info!("the volume is of an earlier Etcd of this name: taking it over");
+        info!("the volume comes from an earlier Etcd of this name: taking it over");
     }
     context
         .status
@@ -98,7 +98,7 @@ async fn check_data_dir(
             match intact_revision(context, cache).await {
                 Ok(revision) => Data::Damaged { revision },
                 Err(error) => {
-                    notes.push(format!("read the database in it: {error}"));
+                    notes.push(format!("read the database in the data directory: {error}"));
                     Data::Unreadable
                 }
             }
@@ -161,7 +161,7 @@ async fn validate_now(context: &MemberContext, clean_exit: bool) -> Verdict {
         MemberState::Initializing,
         Some(step),
         why,
-        "checks the data directory",
+        "checking the data directory",
     );
     set_validating(context, "the data directory is being checked");
     let start = Instant::now();

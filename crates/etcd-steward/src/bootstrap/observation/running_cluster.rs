@@ -79,7 +79,12 @@ impl fmt::Debug for RunningCluster {
 
 impl fmt::Display for RunningCluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cluster {} of {} members", hex_id(self.id), self.members.len())
+        write!(
+            f,
+            "cluster {} of {}",
+            hex_id(self.id),
+            terminal::counted(self.members.len(), "member")
+        )
     }
 }
 
@@ -237,7 +242,7 @@ fn missing_room(context: &MemberContext, others: &[StatusResponse]) -> Option<St
     };
     (free < needed).then(|| {
         format!(
-            "the volume has {} MiB left, and {} are needed to rejoin beside the old data",
+            "the volume has {} MiB left, but the member needs {} MiB to rejoin while it keeps the old data",
             free >> 20,
             needed >> 20
         )

@@ -24,9 +24,9 @@ pub(in crate::bootstrap) enum RestoreError {
     #[error("the source of the recovery can't be used: {0}")]
     SourceUnusable(String),
     #[error(
-        "the damaged data directory has an intact database up to revision {revision}, and the backups end at \
-         {backups_end}, but nothing shows that both are of the same cluster. Nothing was changed. Choose between them \
-         with a task of type quorumLossRecovery, or move the data directory away"
+        "the damaged data directory has an intact database up to revision {revision}, and the backups end \
+         at {backups_end}, but nothing shows that both belong to the same cluster. Nothing was changed. \
+         Choose between them with a task of type quorumLossRecovery, or move the data directory away"
     )]
     NewerDatabase { revision: i64, backups_end: i64 },
     #[error(
@@ -38,8 +38,8 @@ pub(in crate::bootstrap) enum RestoreError {
     RecordsUnreadable(#[source] Box<kube::Error>),
     /// The decision wasn't confirmed after the data was written. Using that data would risk a split brain.
     #[error(
-        "the restored data wasn't used: meanwhile, other members or their data have come back, or can't be asked. \
-         Deciding again"
+        "the restored data wasn't used: meanwhile, other members or their data have come back, or can't be \
+         reached. Deciding again"
     )]
     Superseded,
 }

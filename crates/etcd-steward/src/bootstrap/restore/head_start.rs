@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{bootstrap::backup_source::BackupSource, member::MemberContext, volume};
 
-/// A member that can rejoin a running cluster knows that by then, and downloads nothing.
+/// Within this time, a member finds out whether it can rejoin a running cluster, and then downloads nothing.
 const DELAY: Duration = Duration::from_millis(500);
 
 /// Dropping it stops the restore, and deletes its data.
@@ -72,7 +72,7 @@ impl HeadStart {
         let path = volume::restored_path(&early.context.data_dir);
         volume::remove(&path).ok()?;
         fs::rename(rehearsal_folder(&early.context).join("data"), &path).ok()?;
-        info!("took the data that was restored during the wait for the other members");
+        info!("using the data that was restored while waiting for the other members");
         Some(NewDataDir { path, restored })
     }
 }

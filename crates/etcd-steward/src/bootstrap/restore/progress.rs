@@ -78,7 +78,7 @@ impl RestoreProgress {
             )
         });
         let message = format!(
-            "restores: {engine}{} of {} KiB read",
+            "restoring: {engine}{} of {} KiB read",
             downloaded >> 10,
             self.size >> 10
         );

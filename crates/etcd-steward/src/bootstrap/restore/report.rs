@@ -90,7 +90,7 @@ impl RestoredFrom {
         let full = self.full.as_deref().unwrap_or_default();
         let source = match &self.database {
             Some(database) => database.clone(),
-            None => format!("{full} and {} deltas", self.deltas),
+            None => format!("{full} and {}", terminal::counted(self.deltas, "delta")),
         };
         let mut text = format!(
             "restored to revision {}{raised} from {source}, a database of {} MiB; what was written after {end} is lost",
@@ -133,12 +133,12 @@ pub(in crate::bootstrap) fn finish_interrupted_report(status: &mut EtcdMemberSta
     let (result, message) = if has_made_cluster {
         (
             RestorationStatus::Success,
-            "it was complete, and broken off before its result was reported",
+            "the restore was complete, but was interrupted before its result was reported",
         )
     } else {
         (
             RestorationStatus::Failed,
-            "it was broken off, and isn't needed any more",
+            "the restore was interrupted, and isn't needed any more",
         )
     };
     (restoration.status, restoration.message, restoration.end_time) =
@@ -160,7 +160,7 @@ impl<'a> RestoreReport<'a> {
             start_time: now(),
             recovery_uid,
         };
-        report.update(|restoration| restoration.message = Some("reads the backups".to_owned()));
+        report.update(|restoration| restoration.message = Some("reading the backups".to_owned()));
         report
     }
 

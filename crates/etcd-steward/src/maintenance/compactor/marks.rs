@@ -48,7 +48,7 @@ impl Marks {
         is_foreign
     }
 
-    /// Times from a clock that was ahead would hold the compactions up until they have come.
+    /// Times from a clock that was ahead would delay the compactions until those times are reached.
     pub(super) fn limit_times(&mut self, now: Timestamp) {
         for mark in &mut self.ascending {
             mark.time = mark.time.min(now);

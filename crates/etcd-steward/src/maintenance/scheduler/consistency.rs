@@ -87,20 +87,22 @@ impl MaintenanceScheduler {
             Ok(None) => return,
             Ok(Some(Replacement::LeadershipTransferred)) => {
                 let note =
-                    "this member's data differs from that of the majority: it leads no more".to_owned();
+                    "this member's data differs from that of the majority, so the leadership has moved to \
+                     another member"
+                        .to_owned();
                 ("LeadershipMoved", note)
             }
             Ok(Some(Replacement::Removed(member))) => {
                 term.member_replaced(self.comparison_period);
                 let note = format!(
-                    "{member} was removed and joins anew; its old data is on its volume, moved aside. Backups \
-                     that were taken while it led may hold that data; a full snapshot follows"
+                    "{member} was removed and rejoins; its old data is moved aside on its volume. Backups \
+                     that were taken while it was the leader may contain that data; a full snapshot follows"
                 );
                 ("MemberReplaced", note)
             }
             Err(error) => {
                 let note = format!(
-                    "a member that differs can't be replaced now: {}",
+                    "a member whose data differs can't be replaced now: {}",
                     error_chain(&error)
                 );
                 ("MemberNotReplaced", note)
@@ -108,7 +110,7 @@ impl MaintenanceScheduler {
         };
         // Retries that end the same way publish only one Event.
         if term.last_replacement_note.replace(note.clone()).as_ref() != Some(&note) {
-            warn!(reason, note, "members differ");
+            warn!(reason, note, "the members' data differs");
             self.publish_warning(reason, &note).await;
         }
         if is_removed {
@@ -151,8 +153,8 @@ impl MaintenanceScheduler {
             return;
         }
         let message = format!(
-            "the data of {} differs from that of the majority: one after the other is removed and joins anew, as \
-             long as the others have a quorum without it",
+            "the data of {} differs from that of the majority: each such member is removed and rejoins, one \
+             at a time, as long as the other members have a quorum without it",
             comparison.differing_names()
         );
         self.context.status.set_condition(
@@ -162,7 +164,10 @@ impl MaintenanceScheduler {
             &message,
         );
         if previous != number {
-            warn!(reason = condition::MEMBER_DIFFERS, message, "members differ");
+            warn!(
+                reason = condition::MEMBER_DIFFERS,
+                message, "the members' data differs"
+            );
             self.publish_warning(condition::MEMBER_DIFFERS, &message).await;
         }
     }

@@ -50,7 +50,7 @@ impl MaintenanceScheduler {
         }
         let start = Instant::now();
         if let Ok(Err(error)) = timeout(SNAPSHOT_TIMEOUT, self.store_up_to(current)).await {
-            warn!(%error, "the history that the backups lack isn't compacted");
+            warn!(%error, "failed to back up the newest revisions, so that part of the history isn't compacted");
         }
         let revisions = self.revisions(current);
         if self.recover_space(revisions.compactable).await {
@@ -114,7 +114,8 @@ impl MaintenanceScheduler {
         let work = if compacted {
             "compaction and defragmentation"
         } else {
-            "defragmentation (history isn't dropped while it isn't known what the backups hold)"
+            "defragmentation (the history isn't compacted while it is unknown which revisions the backups \
+             contain)"
         };
         if let Some(why) = still_full {
             let note = format!("after {work}, {why}");

@@ -38,10 +38,11 @@ impl LearnerProgress {
 
     /// Takes the progress from what etcd itself reports.
     pub(in crate::member) fn from_raft_index(applied_index: u64, entries_behind: u64) -> Self {
+        let entries = if entries_behind == 1 { "entry" } else { "entries" };
         Self {
             entries_behind,
             percent: percent(applied_index, applied_index + entries_behind),
-            message: format!("learner, catching up: {entries_behind} entries behind"),
+            message: format!("learner, catching up: {entries_behind} {entries} behind"),
         }
     }
 }

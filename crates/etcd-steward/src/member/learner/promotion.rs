@@ -164,10 +164,14 @@ impl Promotion {
             }
             sleep(POLL_INTERVAL).await;
         }
-        info!("is a voter: says so itself, and all that answer list it as one");
+        info!("this member is a voter, as its own etcd and all members that answer confirm");
         self.context
             .kubernetes
-            .normal_event("Join", reason::PROMOTED_AS_VOTING_MEMBER, "the member votes")
+            .normal_event(
+                "Join",
+                reason::PROMOTED_AS_VOTING_MEMBER,
+                "the member was promoted to a voter",
+            )
             .await;
     }
 

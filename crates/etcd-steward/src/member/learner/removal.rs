@@ -95,7 +95,7 @@ impl LearnerRemoval {
         for learner in found.iter().filter(|member| overdue.contains(&member.id())) {
             let mut client = self.context.connector.local().await?;
             let removing = client.member_remove(learner.id());
-            call("remove a learner that never came", CALL_TIMEOUT, removing).await?;
+            call("remove a learner that never started", CALL_TIMEOUT, removing).await?;
             unreachable.remove(&learner.id());
             self.publish_removal(learner).await;
         }

@@ -118,7 +118,7 @@ impl Monitor {
             _ if quorum_lost => (
                 ConditionStatus::False,
                 condition::NO_QUORUM,
-                format!("etcd answers, and completes no linearizable read: {}", unreachable.unwrap_or("a quorum is missing, or doesn't keep up")),
+                format!("etcd answers, but can't complete a linearizable read: {}", unreachable.unwrap_or("a quorum is missing, or doesn't keep up")),
             ),
             Some(_) if alarms(answer).any(|(_, alarm)| alarm == Alarm::Corrupt) => (
                 ConditionStatus::False,
@@ -133,7 +133,7 @@ impl Monitor {
             None => (
                 ConditionStatus::False,
                 condition::NO_LEADER,
-                format!("etcd answers, and knows no leader: {}", unreachable.unwrap_or("a quorum is missing")),
+                format!("etcd answers, but knows no leader: {}", unreachable.unwrap_or("a quorum is missing")),
             ),
         };
         let cause = missing

@@ -6,13 +6,21 @@ use crate::member::{from_leader, status::Status};
 
 pub(super) fn transition_to_role(status: &Status, role: Option<&MemberRole>) {
     let (state, sub_state, message) = match role {
-        Some(MemberRole::Leader) => (MemberState::Started, MemberSubState::Leader, "leads the cluster"),
+        Some(MemberRole::Leader) => (
+            MemberState::Started,
+            MemberSubState::Leader,
+            "leading the cluster",
+        ),
         Some(MemberRole::Follower) => (
             MemberState::Started,
             MemberSubState::Follower,
-            "votes and follows",
+            "following the leader as a voter",
         ),
-        Some(MemberRole::Learner) => (MemberState::Starting, MemberSubState::Learner, "catches up"),
+        Some(MemberRole::Learner) => (
+            MemberState::Starting,
+            MemberSubState::Learner,
+            "catching up as a learner",
+        ),
         // Without a leader the state stays; the Ready condition says what is missing.
         _ => return,
     };

@@ -34,14 +34,15 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ForgetsLearner(version) if version.is_empty() => f.write_str(
-                "a member doesn't answer, and its etcd may forget that a learner is one when its peer URLs \
-                 are updated: not done before it answers, or this member votes",
+                "a member doesn't answer, and its etcd may mistake a learner for a voter after an update of \
+                 the learner's peer URLs. The update waits until that member answers, or this member is a \
+                 voter",
             ),
             Self::ForgetsLearner(version) => write!(
                 f,
-                "etcd {version:?} forgets that a learner is one when its peer URLs are updated (fixed in \
-                 3.5.31 and 3.6.12): not done before the member votes; or remove the member, and it joins \
-                 anew with the new URLs"
+                "etcd {version:?} mistakes a learner for a voter after an update of the learner's peer URLs \
+                 (fixed in 3.5.31 and 3.6.12). The update waits until this member is a voter; or remove the \
+                 member, so that it rejoins with the new URLs"
             ),
             Self::SchemeChange => f.write_str(
                 "the cluster knows this member's peer URLs with another scheme: TLS between the peers of a \

@@ -47,7 +47,7 @@ impl SnapshotsService for Api {
             SnapshotType::Unspecified => {
                 return Err(ApiError::InvalidArgument {
                     parameter: "type",
-                    message: "say SNAPSHOT_TYPE_FULL or SNAPSHOT_TYPE_DELTA".to_owned(),
+                    message: "must be SNAPSHOT_TYPE_FULL or SNAPSHOT_TYPE_DELTA".to_owned(),
                 }
                 .into());
             }

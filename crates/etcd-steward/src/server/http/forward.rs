@@ -52,7 +52,7 @@ async fn send(context: &MemberContext, owner: &str, uri: &Uri, access: Access) -
         .members
         .iter()
         .find(|member| member.steward_url == owner);
-    let member = member.ok_or_else(|| anyhow::anyhow!("it is no member"))?;
+    let member = member.ok_or_else(|| anyhow::anyhow!("its URL doesn't belong to any member"))?;
     let request = Request::post(uri.path_and_query().map_or("/", |path| path.as_str()))
         .header(FORWARDED_FOR, access.forwarded_for())
         .body(tonic::body::Body::empty())?;

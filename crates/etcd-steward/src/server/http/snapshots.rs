@@ -89,7 +89,8 @@ pub(super) async fn take(
 fn too_many_requests(delay: Duration) -> Response {
     let seconds = (delay.as_secs() + 1).to_string();
     let detail = format!(
-        "this address has had its share of snapshots: try again in {seconds} s, or call with a client certificate"
+        "too many snapshot requests from this address: try again in {seconds} s, or call with a client \
+         certificate"
     );
     let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", detail);
     ([(header::RETRY_AFTER, seconds)], problem).into_response()

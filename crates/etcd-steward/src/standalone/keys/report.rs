@@ -16,7 +16,7 @@ use crate::key_restore::{KeyRestore, Mode, Subject};
 pub(super) struct KeysReport {
     #[serde(skip)]
     is_exact: bool,
-    /// "keys" or "objects".
+    /// "key" or "object".
     #[serde(skip)]
     noun: &'static str,
     #[serde(skip)]
@@ -63,8 +63,8 @@ impl KeysReport {
         Self {
             is_exact: restore.mode == Mode::Exact,
             noun: match restore.subject {
-                Subject::Keys(_) => "keys",
-                Subject::Objects(_) => "objects",
+                Subject::Keys(_) => "key",
+                Subject::Objects(_) => "object",
             },
             is_undelete: restore.point == RestorePoint::Latest,
             written,
@@ -100,7 +100,7 @@ impl KeysReport {
         self.is_exact && self.changed.count > 0
     }
 
-    /// Says which flags bring back the values that are given up. `timeline` has stored them.
+    /// Says which flags bring back the overwritten or deleted values, which are stored in `timeline`.
     pub(super) fn undo(&self, timeline: Option<&str>) -> String {
         let timeline = timeline.map(|id| format!("--timeline {id} ")).unwrap_or_default();
         let revision = self.cluster_revision;
@@ -111,12 +111,12 @@ impl KeysReport {
         }
     }
 
-    /// Such as "at revision 5".
-    fn origin(&self, preposition: &str) -> String {
+    /// Where the values come from, such as "revision 5".
+    fn origin(&self) -> String {
         if self.is_undelete {
-            return "before their deletion".to_owned();
+            return "before the deletion".to_owned();
         }
-        format!("{preposition} revision {}", self.source_revision)
+        format!("revision {}", self.source_revision)
     }
 
     /// Continues a sentence about the written keys, if some are deleted.
@@ -131,11 +131,11 @@ impl KeysReport {
     pub(super) fn show_for_consent(&self, url: &str) {
         let (mut lines, noun) = (self.preview(), self.noun);
         lines.push(format!(
-            "The running etcd at {url} gets {} of these {noun} as they were {}{}. That isn't atomic: clients see them arrive one \
-             after another. Those that change from now on are left alone.",
-            self.writes(),
-            self.origin("at"),
-            self.and_deleted("loses")
+            "This writes {} from {} to the running etcd at {url}{}. The restore isn't atomic: clients see \
+             the {noun}s arrive one after another. Any {noun} that changes from now on is left alone.",
+            terminal::counted(self.writes(), noun),
+            self.origin(),
+            self.and_deleted("deletes")
         ));
         note(&lines.join("\n"));
     }
@@ -194,11 +194,9 @@ impl Report for KeysReport {
         };
         if self.written {
             lines.push(format!(
-                "wrote {} {} {}{}{}",
-                self.writes(),
-                self.noun,
-                if self.is_undelete { "as they were " } else { "" },
-                self.origin("of"),
+                "wrote {} from {}{}",
+                terminal::counted(self.writes(), self.noun),
+                self.origin(),
                 self.and_deleted("deleted")
             ));
         } else if self.changes() == 0 {

@@ -23,7 +23,7 @@ pub(super) struct Cluster {
     pub(super) stored: Option<Rc<State>>,
     /// The state that Druid has restored to make this cluster.
     pub(super) restored_from: Option<Rc<State>>,
-    /// By so many seconds the steward's clock is ahead.
+    /// How many seconds the steward's clock is ahead.
     pub(super) clock_error: i64,
     record: Option<Record>,
     /// The later timelines that a full snapshot has named.

@@ -1,4 +1,4 @@
-//! What each reader of the prefix is owed. It is judged by what really happened, which Druid doesn't see.
+//! The result that each reader of the prefix must get. It follows from what really happened, which Druid doesn't see.
 
 use std::rc::Rc;
 
