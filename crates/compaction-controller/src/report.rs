@@ -112,8 +112,7 @@ pub async fn publish_result(context: &Context, etcd: &Etcd, result: &JobResult) 
     if result.succeeded {
         events.normal(etcd, ACTION, "SnapshotsCompacted", message).await;
     } else {
-        let note = format!("{message}. The backups may not be restorable until a compaction succeeds");
-        events.warning(etcd, ACTION, condition::FAILED, note).await;
+        events.warning(etcd, ACTION, condition::FAILED, message).await;
     }
 }
 

@@ -50,7 +50,8 @@ pub enum FullError {
 #[error(
     "the newest snapshot in the store ends at revision {stored}, but the cluster is only at {cluster}: the \
      backups belong to another cluster, or to an earlier timeline of this one. Move them away (in a \
-     versioned S3 bucket, delete all their versions), or give this Etcd another spec.backup.store.prefix"
+     versioned S3 bucket, delete all their versions), or use another prefix (spec.backup.store.prefix, or \
+     --store-prefix)"
 )]
 pub struct StoreAhead {
     /// Last revision in the store.

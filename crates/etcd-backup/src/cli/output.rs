@@ -28,7 +28,7 @@ pub struct Output {
 pub enum Format {
     /// Human-readable text.
     Table,
-    /// One JSON document.
+    /// One JSON document, or one JSON object per line for `keys log` and `keys diff`.
     Json,
 }
 
