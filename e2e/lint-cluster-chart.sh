@@ -47,8 +47,8 @@ check_values() {
   refuses '{tls: {enabled: false, issuerRef: {name: ca}}}' 'needs `tls.enabled`'
   refuses '{users: {app: {}}}' permissions
   refuses "{users: {My_App: $reader}}" 'set the value `users.My_App.name`'
-  refuses "{users: {a: $reader, b: $reader}}" 'both make the EtcdUser' --set users.b.name=shop-etcd-a
-  refuses "{users: {app: $reader}, tls: {enabled: false}}" 'only be Certificate with' --set users.app.credentials=Certificate
+  refuses "{users: {a: $reader, b: $reader}}" 'both create the EtcdUser' --set users.b.name=shop-etcd-a
+  refuses "{users: {app: $reader}, tls: {enabled: false}}" 'is Certificate, which requires' --set users.app.credentials=Certificate
 }
 
 check_crds() {

@@ -2,7 +2,7 @@
 //!
 //! Stewards record the [`ChainIdentity`] of what they store: its store, and the keys that it needs. The spec and its
 //! Secrets give the [`BackupAccess`] that a restore would have. [`BackupAccess::opens`] compares the two, without
-//! reading the store. See docs/design/0046-ready-is-a-comparison.md.
+//! reading the store. See docs/design/0046-backup-readiness.md.
 //!
 //! # Invariants
 //!

@@ -77,7 +77,7 @@
 //!    `a`, and the other two join it.
 //! 5. If an old volume of cluster `a` is later mounted on `main-2`, the member moves that data aside and rejoins `b`.
 //!
-//! `docs/reference/startup.md` lists the decision for each situation. The design records 0011, 0012, 0013 and 0039 in
+//! `docs/reference/startup.md` lists the decision for each situation. The design records 0005 and 0013 in
 //! `docs/design` give the reasons, and the remaining limits.
 
 pub mod classify;

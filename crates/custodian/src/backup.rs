@@ -2,7 +2,7 @@
 //!
 //! That a snapshot was stored doesn't show that it can be restored, because the store or the keys may have changed
 //! since. So the newest chain is compared with the current spec each time. See
-//! docs/design/0046-ready-is-a-comparison.md.
+//! docs/design/0046-backup-readiness.md.
 //!
 //! # Invariants
 //!

@@ -2,7 +2,7 @@
 //!
 //! Each attempt gathers facts (`observation`), has the crate `bootstrap_decision` decide how the member gets its data,
 //! records that decision, and carries it out (`join`, `restore`). An attempt that is blocked or fails is repeated with
-//! backoff, without a time limit. See docs/design/0039-bootstrap-decisions.md.
+//! backoff, without a time limit. See docs/design/0005-member-startup.md.
 //!
 //! # Invariants
 //!

@@ -1,5 +1,5 @@
 //! The commands that work on a running etcd which Druid doesn't run. They use the sidecar's code, without a member and without
-//! Kubernetes. See docs/design/0057-the-steward-alone.md.
+//! Kubernetes. See docs/design/0013-timelines.md#stewards-that-run-alone.
 
 pub mod keys;
 mod scratch;

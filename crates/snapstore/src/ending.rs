@@ -2,7 +2,7 @@
 //!
 //! Gardener requests a final snapshot of a running cluster, and deletes the cluster minutes later. After any write or
 //! restart in between, that snapshot isn't the last one. So each later manifest repeats the request, and a copy can
-//! still tell that the cluster is about to end. See docs/design/0047-requested-ends.md.
+//! still tell that the cluster is about to end. See docs/design/0047-final-snapshot-requests.md.
 
 use std::time::Duration;
 

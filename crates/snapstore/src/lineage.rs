@@ -1,7 +1,7 @@
 //! Remembers which clusters a cluster has replaced.
 //!
 //! Every restore, rewind and recovery makes a cluster with a new ID, while the volumes and snapshots of the earlier one
-//! remain. See docs/design/0013-restored-clusters.md.
+//! remain. See docs/design/0013-timelines.md#lineage.
 //!
 //! # Example
 //!

@@ -3,7 +3,7 @@
 //! A timeline is the unbroken history of one cluster. Each restore begins a new one, in which the same revision means
 //! another write. Its steward stores a [`Record`] before the first snapshot, and each manifest names the timeline. The
 //! timelines of earlier releases have no record, and are derived from the manifests alone. All readers [`choose`] among
-//! them in the same way. See docs/design/0059-timelines.md.
+//! them in the same way. See docs/design/0013-timelines.md#timeline-records.
 //!
 //! # Invariants
 //!

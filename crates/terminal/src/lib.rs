@@ -58,6 +58,9 @@ mod tests {
 
     #[test]
     fn only_one_takes_the_singular() {
-        assert_eq!([0, 1, 2].map(|number| counted(number, "key")), ["0 keys", "1 key", "2 keys"]);
+        assert_eq!(
+            [0, 1, 2].map(|number| counted(number, "key")),
+            ["0 keys", "1 key", "2 keys"]
+        );
     }
 }

@@ -69,7 +69,7 @@ async fn interrupt(ns: &TestNamespace, gate: &Gate, target: Store, config: &Valu
     ns.start_task("first", config).await?;
     gate.wait_until_hanging().await?;
     ns.start_task("second", config).await?;
-    ns.wait_for_task("second", Pending, "waits for task first")
+    ns.wait_for_task("second", Pending, "waiting for task first")
         .await?;
     ns.signal(&running_pod(ns, "first-worker").await?, "copy", "KILL")
         .await?;

@@ -72,7 +72,7 @@ pub async fn recover_from_backups(store: Store) -> anyhow::Result<()> {
         let config = config_of("task-quorum-loss-recovery.yaml")?;
         ns.start_task("first", &config).await?;
         ns.start_task("second", &config).await?;
-        ns.wait_for_task("second", Pending, "waits for task first")
+        ns.wait_for_task("second", Pending, "waiting for task first")
             .await?;
         let result = ns.task_result("first").await?;
         // It is rejected or, if the Etcd doesn't show the quorum yet, fails.

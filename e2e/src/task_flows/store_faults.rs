@@ -34,7 +34,7 @@ pub async fn disturb_snapshots(store: Store) -> anyhow::Result<()> {
         ns.start_task("deleted", &snapshot("full")).await?;
         ns.wait_for_task("deleted", InProgress, "operationID").await?;
         ns.start_task("patient", &snapshot("full")).await?;
-        ns.wait_for_task("patient", Pending, "waits for task deleted")
+        ns.wait_for_task("patient", Pending, "waiting for task deleted")
             .await?;
         ns.delete_task("deleted").await?;
         ns.wait_for_events("TaskCancelled", "t1", 1).await?;

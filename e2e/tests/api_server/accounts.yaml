@@ -207,9 +207,9 @@ requests:
   - {method: POST, path: *account, refused: only write the children}
   - {method: POST, path: *besideCA}
   - {method: POST, path: *besideCA, pod: {serviceAccountName: etcd-controller}, refused: accounts of Druid's controllers}
-  - {method: POST, path: *besideCA, pod: {volumes: [{name: a, secret: {secretName: druid-ca}}]}, refused: may have the Secrets}
-  - {method: POST, path: *besideCA, pod: {volumes: [{name: a, projected: {sources: [{secret: {name: druid-ca}}]}}]}, refused: may have the Secrets}
-  - {method: POST, path: *besideCA, pod: {containers: [{name: c, image: i, envFrom: [{secretRef: {name: druid-ca}}]}]}, refused: may have the Secrets}
+  - {method: POST, path: *besideCA, pod: {volumes: [{name: a, secret: {secretName: druid-ca}}]}, refused: may use the Secrets}
+  - {method: POST, path: *besideCA, pod: {volumes: [{name: a, projected: {sources: [{secret: {name: druid-ca}}]}}]}, refused: may use the Secrets}
+  - {method: POST, path: *besideCA, pod: {containers: [{name: c, image: i, envFrom: [{secretRef: {name: druid-ca}}]}]}, refused: may use the Secrets}
   "strict:compaction-controller":
   - {method: POST, path: *job}
   - {method: POST, path: *job, pod: {volumes: [{name: a, secret: {secretName: other}}]}, refused: not granted Secret other}

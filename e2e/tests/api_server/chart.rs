@@ -94,11 +94,11 @@ async fn deleting_install_yaml_deletes_no_etcd_even_at_the_second_attempt() -> R
     of_file("apply").await?;
     ns.apply::<Etcd>(&etcd("t1", 1, &json!({}))).await?;
     let dry_run = "delete crd etcds.druid.gardener.cloud --dry-run=server";
-    eventually(async || expect_error(plane.kubectl(dry_run).await, "it stays when Druid is removed")).await?;
+    eventually(async || expect_error(plane.kubectl(dry_run).await, "is kept when Druid is removed")).await?;
     for _ in 0..2 {
         expect_error(
             of_file("delete --ignore-not-found").await,
-            "it stays when Druid is removed",
+            "is kept when Druid is removed",
         )?;
         // The API server reads its policies again each second.
         sleep(Duration::from_secs(3)).await;

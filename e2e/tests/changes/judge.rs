@@ -287,7 +287,7 @@ impl Judge {
         if let Some(task) = unfinished_task(world) {
             bail!("a task doesn't end: {}", task["status"]);
         }
-        let has_timed_out = |warning: &&String| warning.contains("not done within");
+        let has_timed_out = |warning: &&String| warning.contains("didn't finish within");
         if let Some(warning) = world
             .warnings
             .iter()

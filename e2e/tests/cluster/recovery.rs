@@ -43,7 +43,7 @@ async fn a_single_member_is_recovered_from_its_database() -> anyhow::Result<()> 
         )
         .await?;
         ns.start_task("recover", &recovery("Survivor")).await?;
-        ns.wait_for_task("recover", Succeeded, "with 500 keys").await?;
+        ns.wait_for_task("recover", Succeeded, "(keys: 500)").await?;
         ns.wait_until_ready("t1").await.map(drop)
     })
     .await

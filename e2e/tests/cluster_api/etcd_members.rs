@@ -51,10 +51,7 @@ async fn a_cluster_without_data_is_restored() -> anyhow::Result<()> {
                 "{restoration:?}"
             );
             let message = restoration.message.unwrap_or_default();
-            ensure!(
-                message.contains("uncovered when the backups were last reported"),
-                "{message}"
-            );
+            ensure!(message.contains("at the last report, "), "{message}");
             ensure!(restoration.cluster_id == status(&ns, 0).await?.cluster_id);
             let events = ns.api::<Event>().list(&ListParams::default()).await?;
             // `kubectl describe etcd` shows it too.

@@ -28,11 +28,29 @@ fn describe(page: &mut String, words: &[&str]) -> Result<()> {
         "#".repeat(words.len()),
         words.join(" ")
     )?;
-    let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    commands
-        .map_while(|line| line.split_whitespace().next())
+    listed(&help, "Commands:")
+        .into_iter()
+        .chain(listed(&help, "Commands for pods:"))
         .filter(|command| *command != "help")
         .try_for_each(|command| describe(page, &[words, &[command]].concat()))
+}
+
+/// The names of the commands that a help lists under `heading`.
+fn listed<'a>(help: &'a str, heading: &str) -> Vec<&'a str> {
+    let lines = help.lines().skip_while(|line| *line != heading).skip(1);
+    lines.map_while(|line| line.split_whitespace().next()).collect()
+}
+
+#[test]
+fn steward_lists_the_commands_for_pods_last() -> Result<()> {
+    let help = help(&["etcd-steward"])?;
+    let for_pods = listed(&help, "Commands for pods:");
+    ensure!(for_pods == ["serve", "install", "own"], "{help}");
+    let (before, _) = help.split_once("Commands for pods:").context("a heading")?;
+    let for_people = listed(before, "Commands:");
+    ensure!(for_people.starts_with(&["snapshot"]), "{help}");
+    ensure!(!for_people.iter().any(|name| for_pods.contains(name)), "{help}");
+    Ok(())
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn a_question_fails_instead_of_exceeding_its_scratch_limit() {
         })
     };
     let cause = ask(Some(100)).unwrap_err().source().unwrap().to_string();
-    assert!(cause.contains("that can be spared there"), "{cause}");
+    assert!(cause.contains("that are available there"), "{cause}");
     let keys = ask(Some(1 << 20)).unwrap();
     assert_eq!(
         fs::read_dir(dir.path()).unwrap().count(),

@@ -186,7 +186,7 @@ async fn a_move_loses_no_write_while_druidctl_is_killed_at_each_step() -> Result
         let (code, _) = report(&ns, &["--move", "-f", &file.path().to_string_lossy()]).await?;
         ensure!(code == Some(2), "it has moved without consent");
 
-        stumble(&ns, file.path(), "--move", "Etcd t1 has the cluster").await?;
+        stumble(&ns, file.path(), "--move", "Etcd t1 now runs the cluster").await?;
         writer.stop_and_check().await?;
         let (code, found) = report(&ns, &["--abort", "--yes"]).await?;
         ensure!(
@@ -225,8 +225,8 @@ async fn an_abort_gives_the_clients_back_to_the_old_members() -> Result<()> {
         let writer = start_old(&ns).await?;
         let file = tempfile::NamedTempFile::new()?;
         write_etcd(&ns, file.path(), "t1").await?;
-        stumble(&ns, file.path(), "--move", "lead Service old ").await?;
-        stumble(&ns, file.path(), "--abort", "StatefulSet old has the cluster").await?;
+        stumble(&ns, file.path(), "--move", "point Service old ").await?;
+        stumble(&ns, file.path(), "--abort", "StatefulSet old runs the cluster").await?;
         writer.stop_and_check().await?;
         let names = members_at(&ns, "old-0", "old").await?;
         ensure!(names == ["old-0", "old-1", "old-2"], "{names:?}");

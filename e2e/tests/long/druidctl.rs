@@ -207,7 +207,7 @@ async fn a_cluster_with_tls_is_inspected_restored_and_hibernated() -> Result<()>
             &serde_json::from_str::<Value>(&put)?["header"]["revision"],
         ))
         .await?;
-        ctl.converse("replace t1-0 --yes", "", 2, "isn't replaced")
+        ctl.converse("replace t1-0 --yes", "", 2, "can't be replaced")
             .await?;
         let before = ns.pod_uids("t1").await?;
         ctl.converse("restart t1", "", 2, "pass --yes").await?;
@@ -219,11 +219,11 @@ async fn a_cluster_with_tls_is_inspected_restored_and_hibernated() -> Result<()>
         ctl.converse("rescue t1-0 --write --yes", "", 2, "serves from this volume")
             .await?;
 
-        ctl.converse("hibernate t1", "y\n", 0, "hibernates").await?;
+        ctl.converse("hibernate t1", "y\n", 0, "is hibernated").await?;
         ns.wait_until_deleted::<Pod>("t1-0").await?;
         ensure!(ctl.json("backups verify t1 -o json").await?["newest"]["restorable"] == true);
         ctl.prints("keys top t1", "/key").await?;
-        ctl.prints("keys log t1", "has abandoned the history").await?;
+        ctl.prints("keys log t1", "abandoned the timeline").await?;
         ctl.prints(
             "rescue t1-0 -- /etcd-steward dump --data-dir /var/etcd/data/new.etcd -o table",
             "/key",
@@ -256,7 +256,8 @@ async fn members_are_promoted_replaced_and_recovered() -> Result<()> {
             .await?;
         let mut log = ctl.start("logs t1 -f --tail 0 -c etcd")?;
         for name in ["t1-0", "t1-1"] {
-            ctl.prints(&format!("promote {name}"), "leads").await?;
+            ctl.prints(&format!("promote {name}"), "is now the leader")
+                .await?;
             let leads = |member: &EtcdMember| {
                 member
                     .status

@@ -252,7 +252,7 @@ async fn a_deleted_etcd_leaves_the_cluster_that_it_has_joined() -> anyhow::Resul
         ns.start_etcd(&manifest).await?;
         ns.start_task("rewind", &json!({"rewind": {"to": {"revision": 1}}}))
             .await?;
-        ns.wait_for_task("rewind", TaskState::Rejected, "no members of this Etcd")
+        ns.wait_for_task("rewind", TaskState::Rejected, "aren't members of this Etcd")
             .await?;
         delete(&ns, "new").await?;
         ns.put_keys("t1-0", "/later/", 3).await?;

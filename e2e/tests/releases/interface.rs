@@ -183,7 +183,8 @@ impl Interface {
 
         let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1);
         // The titles of groups are indented less.
-        let commands = commands.take_while(|line| line.is_empty() || line.starts_with(' '));
+        let commands = commands
+            .take_while(|line| line.is_empty() || line.starts_with(' ') || *line == "Commands for pods:");
         for command in commands.filter_map(|line| line.strip_prefix("  ")?.split_whitespace().next()) {
             if command != "help" {
                 self.add_command(programs, &[words, &[command]].concat())?;

@@ -58,7 +58,7 @@ fn goes_back_to_any_second(minor: MinorVersion) -> Result<()> {
     let etcd = binaries(minor).join("etcd");
     let proof = cluster.run(&["prove", "--etcd", &etcd.to_string_lossy()])?;
     ensure!(
-        proof.contains(&format!("1 keys at revision {}", last + 1)),
+        proof.contains(&format!("1 key at revision {}", last + 1)),
         "{proof}"
     );
     Ok(())

@@ -165,7 +165,7 @@ pub struct EtcdCopyBackupsTaskStatus {
     pub last_error: Option<String>,
     /// `Pending`, `InProgress`, `Succeeded`, `Failed` or `Rejected`.
     pub state: Option<TaskState>,
-    /// Progress in a few words: `12 copied, 28 were there`.
+    /// Progress in a few words: `12 copied, 28 already present`.
     #[schemars(length(max = 256))]
     pub progress: Option<String>,
 }

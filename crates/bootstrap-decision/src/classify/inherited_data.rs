@@ -1,6 +1,6 @@
 //! Decides whether inherited data is the newest that there is. Data is inherited if this Etcd has no record of running
 //! on it, as when its namespace comes back from a backup. Such volumes may be older than the cluster's snapshots,
-//! copied at different moments, or from before a restore. See `docs/design/0011-whose-data.md` and `0012-rejoin.md`.
+//! copied at different moments, or from before a restore. See `docs/design/0005-member-startup.md#inherited-data`.
 //!
 //! # Invariants
 //!

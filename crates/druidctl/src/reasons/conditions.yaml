@@ -590,7 +590,7 @@ sections:
     next: Start the other members. A volume that isn't mounted yet may contain the data, so Druid waits for all members before it restores the backups or starts an empty cluster. If a member can't run, create the Etcd with one replica, and scale it out.
   - reasons: [DataUnconfirmed]
     with: "False"
-    meaning: The member's data is intact, but the steward can't confirm that it is the right data to start on. There are three cases. First, the member could serve without the other members, but they have another cluster's data, or haven't reported their data; the message names the clusters. Second, the member's cluster has never served, and the other members or the store don't answer. Third, the Etcd was created again, and its [store can't be read](../usage/repairs.md#a-namespace-from-a-backup), a member hasn't reported its volume yet, or members with newer data are given two minutes to elect a leader.
+    meaning: The member's data is intact, but the steward can't confirm that it is the right data to start on. There are three cases. First, the member could serve without the other members, but they have another cluster's data, or haven't reported their data; the message names the clusters. Second, the member's cluster has never served, and the other members or the store don't answer. Third, the Etcd was created again, and its [store can't be read](../usage/repairs.md#restore-a-namespace-from-a-backup), a member hasn't reported its volume yet, or members with newer data are given two minutes to elect a leader.
     next: Start the other members, or repair the store. If the members have data of different clusters, choose one cluster, and give the remaining members empty volumes.
   - reasons: [DataOfOtherCluster]
     with: "False"
@@ -695,7 +695,7 @@ sections:
   - reasons: [ChainDamaged]
     with: "False"
     meaning: "The cluster has to be restored, but the snapshots don't form a chain. The message names the object and the missing revisions. No other snapshots cover these revisions: if they did, the steward would use them, and report what it skipped."
-    next: Run `druidctl backups verify NAME`, and see [damaged snapshots](../reference/damage.md). Run `etcd-steward restore --fallback` to see what can be restored. To continue without a damaged object, [take it out of use](../usage/repairs.md#take-backups-out-of-use); to start with an empty cluster, move all backups away, including the snapshot manifests. If the message names a signing key, add it to the Secret of `spec.backup.signing`.
+    next: Run `druidctl backups verify NAME`, and see [damaged snapshots](../reference/damage.md). Run `etcd-steward restore --fallback` to see what can be restored. To continue without a damaged object, [take it out of use](../usage/repairs.md#exclude-a-snapshot-from-restores); to start with an empty cluster, move all backups away, including the snapshot manifests. If the message names a signing key, add it to the Secret of `spec.backup.signing`.
   - reasons: [AuthenticationLost]
     with: "False"
     meaning: Authentication is off in the newest usable full snapshot, but the cluster has enabled it since, or may have enabled it.
@@ -830,11 +830,11 @@ sections:
   - reasons: [StoreAhead]
     with: "False"
     meaning: The newest snapshot has a higher revision than the cluster, so the backups contain writes that this cluster doesn't have.
-    next: "[Take those backups out of use](../usage/repairs.md#take-backups-out-of-use), or set another `prefix`. Nothing was overwritten. Once the cluster has passed that revision, a full snapshot begins a new chain (Event `HistoryDiffers`)."
+    next: "[Take those backups out of use](../usage/repairs.md#exclude-a-snapshot-from-restores), or set another `prefix`. Nothing was overwritten. Once the cluster has passed that revision, a full snapshot begins a new chain (Event `HistoryDiffers`)."
   - reasons: [PrefixInUse]
     with: "False"
     meaning: Another etcd cluster has stored backups under the same prefix before this one. The message names that cluster, the UID of its Etcd, and its newest snapshot. This cluster stores no backups, deletes none of the other cluster's backups, and checks again every 2 minutes.
-    next: Set another `prefix` for one of the two Etcds. If the other cluster is gone, this one waits for at most two delta periods (up to 10 minutes) before its first snapshot. Later, [take the snapshots of the other cluster out of use](../usage/repairs.md#take-backups-out-of-use).
+    next: Set another `prefix` for one of the two Etcds. If the other cluster is gone, this one waits for at most two delta periods (up to 10 minutes) before its first snapshot. Later, [take the snapshots of the other cluster out of use](../usage/repairs.md#exclude-a-snapshot-from-restores).
   - reasons: [SnapshotMissing]
     with: "False"
     meaning: "The newest stored snapshot has disappeared: it was deleted, or the credentials or the mount now point to a different location."

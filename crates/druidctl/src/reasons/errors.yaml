@@ -67,7 +67,7 @@ sections:
     next: Set `spec.etcd.authentication` to true or false.
   - reasons: [NotOurs]
     meaning: An object that Druid has to create for the Etcd already exists, and belongs to something else.
-    next: Delete or rename that object, or create the Etcd with another name. A claim can also be [handed over](../usage/members.md#claims-of-others), and a ServiceAccount [marked as prepared](../usage/platforms.md#cloud-identities).
+    next: Delete or rename that object, or create the Etcd with another name. A claim can also be [handed over](../usage/members.md#claims-that-you-created-yourself), and a ServiceAccount [marked as prepared](../usage/platforms.md#cloud-identities).
   - reasons: [PolicyRefused]
     meaning: The restricted profile refuses the fields in the message. Running members stay as they are.
     next: Change these fields, or allow them in the [policy](../security.md#the-policy).
@@ -423,7 +423,7 @@ sections:
     next: Check the source's prefix, raise the limits, or take a full snapshot.
   - reasons: [TargetConflict]
     meaning: After the copy, a restore from the target store would yield other data than the copied backups, or the copy would stop the backups of an Etcd that uses the target (`copy`).
-    next: Copy to an empty prefix. If no Etcd needs the target's backups, [take them out of use](../usage/repairs.md#take-backups-out-of-use).
+    next: Copy to an empty prefix. If no Etcd needs the target's backups, [take them out of use](../usage/repairs.md#exclude-a-snapshot-from-restores).
   - reasons: [InvalidConfig]
     meaning: The store's endpoint, region, prefix or credentials are invalid. Or the store redirects to another host, and the steward doesn't follow redirects to other hosts.
     next: Set the region or the host that the message names.

@@ -52,7 +52,7 @@ sections:
   - reasons: [SecretDeleted]
     with: Warning
     meaning: Somebody has deleted a [protected Secret](../usage/protection.md#secrets). The Secret keeps working until the Etcd is deleted or no longer references it, and then disappears.
-    next: "[Create it again](../usage/protection.md#take-a-deletion-back), especially if it contains backup keys."
+    next: "[Create it again](../usage/protection.md#undo-the-deletion-of-a-secret), especially if it contains backup keys."
   - reasons: [CALost]
     with: Warning
     meaning: The Secret with the [managed CAs](../usage/tls.md#set-up-tls) was missing, so Druid has created new CAs, and is switching the members to them.

@@ -1,4 +1,5 @@
-//! Makes and renews the certificates that an Etcd leaves to Druid. See docs/design/0029-managed-cas.md.
+//! Makes and renews the certificates that an Etcd leaves to Druid.
+//! See docs/design/0002-certificates.md#certificates-of-etcd.
 //!
 //! They are in one Secret, under the keys that the members read. From there on, they are treated like certificates that
 //! a user brings: `validate::tls::rotation` passes them on to the members in steps.

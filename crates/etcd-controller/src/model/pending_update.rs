@@ -1,5 +1,5 @@
 //! Decides whether a changed pod template is rolled out at once, or is a *pending update* that waits. Pure. See
-//! docs/design/0022-pending-updates.md.
+//! docs/design/0020-pod-rollouts.md#pending-updates.
 //!
 //! An update of Druid changes the templates of all clusters, although no spec has changed. Nobody has asked for an
 //! election in each of them, so such a template waits for the maintenance window, the next edit of the spec, or a

@@ -1,5 +1,5 @@
 //! Decides which settings each pod gets during a rollout, and which setup the cluster can be rolled back to. Pure. See
-//! docs/design/0054-one-setup.md.
+//! docs/design/0020-pod-rollouts.md#the-template-and-its-settings-change-together.
 //!
 //! The *setup* of the members is their pod template, together with the settings that have to fit it. An edit changes it
 //! as one value, although the template is in the StatefulSet and the settings are in the ConfigMap.

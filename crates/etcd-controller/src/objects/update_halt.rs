@@ -1,5 +1,5 @@
 //! Records that this update of Druid has failed on a cluster, so that no further one takes it. See
-//! docs/design/0022-pending-updates.md.
+//! docs/design/0020-pod-rollouts.md#halting-a-broken-update.
 //!
 //! # Invariants
 //!

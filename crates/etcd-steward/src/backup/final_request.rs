@@ -3,7 +3,7 @@
 //!
 //! Any later write voids a final snapshot, but the request stays. While it stands, each write is stored within seconds,
 //! so a copy of the backups can conclude from a silent store that it has all writes. See [`snapstore::ending`] and
-//! docs/design/0047-requested-ends.md.
+//! docs/design/0047-final-snapshot-requests.md.
 
 use jiff::Timestamp;
 use snapstore::{

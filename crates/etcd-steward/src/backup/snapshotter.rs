@@ -18,7 +18,7 @@
 //! collected, but wait. A full snapshot at revision 135 closes the gap. The delta 131-140 is then stored whole, and a
 //! restore skips the revisions up to 135.
 //!
-//! See docs/design/0014-two-lanes.md.
+//! See docs/design/0014-independent-uploads.md.
 
 mod backlog;
 mod clock;

@@ -16,7 +16,7 @@
 //! deltas each time they look. Then it is killed. Within two minutes, another has seen etcd at revision 150 and the store at 140
 //! for 50 s, and stores 141-160. The first is restarted, and is about to store 141-155. It finds 141-160, and stands by.
 //!
-//! See docs/design/0057-the-steward-alone.md.
+//! See docs/design/0013-timelines.md#stewards-that-run-alone.
 
 use std::{sync::Arc, time::Duration};
 

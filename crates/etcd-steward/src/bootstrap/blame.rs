@@ -1,4 +1,5 @@
-//! Decides whether a crash of etcd counts against its data. See docs/design/0012-rejoin.md.
+//! Decides whether a crash of etcd counts against its data.
+//! See docs/design/0005-member-startup.md#which-crashes-count-against-the-data.
 //!
 //! # Invariants
 //!

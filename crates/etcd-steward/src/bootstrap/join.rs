@@ -1,5 +1,5 @@
 //! Joins a running cluster: as a learner, or as a founding member that starts late. If the cluster still lists this
-//! member with data that is lost, that entry is removed first. See docs/design/0012-rejoin.md.
+//! member with data that is lost, that entry is removed first. See docs/design/0005-member-startup.md#rejoining.
 //!
 //! # Invariants
 //!

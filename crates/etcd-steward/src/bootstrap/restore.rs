@@ -1,5 +1,5 @@
 //! Makes a new cluster of this member alone, from the backups or from a surviving database. The other members join it.
-//! See docs/design/0013-restored-clusters.md.
+//! See docs/design/0013-timelines.md.
 //!
 //! # Invariants
 //!

@@ -105,7 +105,7 @@ mod tests {
         }
         nix::unistd::mkfifo(&file, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let error = running.text().unwrap_err().to_string();
-        assert!(error.contains("no regular file"), "{error}");
+        assert!(error.contains("isn't a regular file"), "{error}");
         fs::remove_file(&file).unwrap();
         fs::copy(&key, &file).unwrap();
         assert_eq!(running.option("quota-backend-bytes"), Some(5.into()));

@@ -1,6 +1,6 @@
 //! Decides up to which index the member's Raft log is known to be on disk. The heartbeat puts that index into the
 //! Lease. If the log ends before it at a later start, the volume was put back to an earlier state. See
-//! docs/design/0012-rejoin.md.
+//! docs/design/0005-member-startup.md#stale-data.
 //!
 //! # Invariants
 //!

@@ -1,4 +1,5 @@
-//! Decides which login the steward uses for its etcd. The functions are pure. See docs/design/0055-access.md.
+//! Decides which login the steward uses for its etcd. The functions are pure.
+//! See docs/design/0052-users.md#logins-are-checked-against-the-database.
 //!
 //! # Invariants
 //!
@@ -93,7 +94,7 @@ mod tests {
                 wrong(),
                 right("root"),
                 None,
-                "root, since user root of spec.etcd.authSecretRef has another password",
+                "root, since user root of spec.etcd.authSecretRef has a different password",
             ),
             (
                 right("app"),

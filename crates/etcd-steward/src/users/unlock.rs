@@ -1,4 +1,5 @@
-//! Ends a lock-out by creating or repairing the stewards' user without a login. See docs/design/0055-access.md.
+//! Ends a lock-out by creating or repairing the stewards' user without a login.
+//! See docs/design/0052-users.md#ending-a-lock-out.
 //!
 //! etcd checks no users on its peer port. The steward proposes the Raft entries there, as a follower forwards a write.
 //!

@@ -1,5 +1,5 @@
 //! Decides whether a volume belongs to this member, by the file `identity.json` on it. That file also records the
-//! cluster that the member was last in. See docs/design/0005-volume-identity.md.
+//! cluster that the member was last in. See docs/design/0005-member-startup.md#the-volume-must-belong-to-the-member.
 //!
 //! # Invariants
 //!
@@ -347,7 +347,7 @@ mod tests {
             fs::remove_file(&path).unwrap();
             nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
             let error = own.claimed_by(volume.path()).unwrap_err().to_string();
-            assert!(error.contains("no regular file"), "{error}");
+            assert!(error.contains("isn't a regular file"), "{error}");
             fs::remove_file(&path).unwrap();
             symlink("/dev/zero", &path).unwrap();
             let error = own.claimed_by(volume.path()).unwrap_err().to_string();
@@ -362,7 +362,7 @@ mod tests {
             assert!(!text.contains("c2VjcmV0"), "{text}");
             fs::write(&path, vec![b'a'; 5000]).unwrap();
             let error = own.claimed_by(volume.path()).unwrap_err().to_string();
-            assert!(error.contains("has more than"), "{error}");
+            assert!(error.contains("is larger than the limit"), "{error}");
             fs::remove_file(&path).unwrap();
         }
         let invalid = Identity {

@@ -3,7 +3,7 @@
 //! A changed Secret takes a while to reach the pods, so a request names the store and the fingerprint of the Secrets,
 //! and a steward refuses it until its pod has both. This controller may not read Secrets. The etcd-controller reads
 //! them after the task has begun, and publishes their fingerprints with the task's UID in the Etcd's
-//! `status.backupSecrets`. See docs/design/0046-ready-is-a-comparison.md.
+//! `status.backupSecrets`. See docs/design/0046-backup-readiness.md.
 
 use std::time::Duration;
 

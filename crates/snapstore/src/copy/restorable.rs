@@ -139,7 +139,7 @@ async fn check_no_competing_snapshot(
 /// Fails if the target has backups of another Etcd that began after a selected cluster.
 ///
 /// Of two clusters with one prefix, the later one stops its backups when it sees new snapshots of the earlier one, and
-/// the copied snapshots would look like that. See docs/design/0015-one-prefix-one-cluster.md.
+/// the copied snapshots would look like that. See docs/design/0013-timelines.md#two-clusters-with-the-same-prefix.
 async fn check_no_later_cluster(source: Side<'_>, target: Side<'_>, selection: &Selection<'_>) -> Result<()> {
     let originals = SnapshotIndex::new(source.listing);
     let mut selected = Vec::new();

@@ -1,5 +1,5 @@
 //! Lists a store without the chains that a reader doesn't need, so that its work doesn't grow with the history. See
-//! docs/design/0056-excerpts.md.
+//! docs/design/0013-timelines.md#listing-only-the-needed-chains.
 //!
 //! An *excerpt* has the newest chain of each cluster, and the chains of the [periods](Extent::periods) that the reader names.
 //! The full snapshots are listed first, and their names say which deltas can be skipped ([`selection`]).

@@ -192,7 +192,7 @@ async fn single_objects_come_back_and_obstacles_are_named() -> Result<()> {
     })?;
     let report = plane.objects("restore -n shop --yes")?;
     for problem in [
-        "Service shop/web is left out: Service default/thief has its node port 30080 now",
+        "Service shop/web is left out: Service default/thief now uses its node port 30080",
         "widgets.example.com shop/a has been created again",
         "ConfigMap shop/child is left out: its owner Widget a",
         "wrote 2 objects",

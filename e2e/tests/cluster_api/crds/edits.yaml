@@ -40,14 +40,14 @@ edits:
   instead: [{spec: {etcd: {authentication: false}}}]
 - edit: {spec: {memberNamePrefix: blue}}
   field: spec.memberNamePrefix
-  advice: "since members keep their names: create a new Etcd instead"
+  advice: "since members can't be renamed: create a new Etcd instead"
   instead: [{spec: {memberNamePrefix: ""}}]
 - edit: {spec: {volumeClaimTemplate: other}}
   field: spec.volumeClaimTemplate
-  advice: "since volumes are found by it: create a new Etcd instead"
+  advice: "since the volumes' names depend on it: create a new Etcd instead"
 - edit: {spec: {volumeClaimTemplate: null}}
   field: spec.volumeClaimTemplate
-  advice: "since volumes are found by it: create a new Etcd instead"
+  advice: "since the volumes' names depend on it: create a new Etcd instead"
 - edit: &join {spec: {etcd: {bootstrapWithExistingCluster: {members: [{name: old-0, peerUrls: ["http://10.0.0.1:2380"]}], clientEndpoints: ["http://old.example.org:2379"]}}}}
   field: spec.etcd.bootstrapWithExistingCluster
   advice: create a new Etcd that joins the existing cluster
@@ -161,7 +161,7 @@ edits:
   instead: [{spec: {labels: {example.org/team: storage}}}]
 - edit: {spec: {labels: {team: storage/etcd}}}
   field: "spec.labels[team]"
-  advice: a label's value must be of letters, digits
+  advice: a label's value must consist of letters, digits
 - edit: {spec: {annotations: {example.org/a/b: c}}}
   field: spec.annotations
   advice: names must be like team or example.org/team
@@ -206,7 +206,7 @@ edits:
 - with: {spec: {etcd: {peerUrlTls: {managed: {}}}}}
   edit: {spec: {etcd: {peerUrlTls: {managed: null}}}}
   field: spec.etcd.peerUrlTls
-  advice: "set managed: {} to have Druid make the certificates"
+  advice: "set managed: {} to let Druid issue the certificates"
   instead: [{spec: {etcd: {peerUrlTls: null}}}]
 - edit: {spec: {etcd: {peerUrlTls: {tlsCASecretRef: {name: ca}, serverTLSSecretRef: {name: ns/peer}}}}}
   field: spec.etcd.peerUrlTls.serverTLSSecretRef.name
@@ -234,7 +234,7 @@ edits:
   instead: [{spec: {backup: {store: {provider: azure, container: others, secretRef: {name: azure}}}}}, {spec: {backup: {store: null}}}]
 - edit: {spec: {backup: {store: {prefix: null}}}}
   field: spec.backup.store.prefix
-  advice: backups of two clusters must not lie in the same place
+  advice: backups of two clusters must not share a location
   instead: [{spec: {backup: {store: {prefix: main/v2}}}}, {spec: {backup: {store: {prefix: /main/}}}}]
 - edit: {spec: {backup: {store: {prefix: main/../other}}}}
   field: spec.backup.store.prefix
@@ -260,7 +260,7 @@ edits:
   instead: [{spec: {backup: {fullSnapshotSchedule: "0 3 28 2 *"}}}, {spec: {backup: {fullSnapshotSchedule: "0 3 30 * *"}}}]
 - edit: {spec: {backup: {deltaSnapshotPeriod: 24h}}}
   field: spec.backup.garbageCollectionPeriod
-  advice: raise the one or lower the other
+  advice: raise this field or lower that one
   instead: [{spec: {backup: {deltaSnapshotPeriod: 11h}}}]
 - edit: {spec: {backup: {garbageCollectionPeriod: 1d}}}
   field: spec.backup.garbageCollectionPeriod
@@ -277,16 +277,16 @@ edits:
 - kind: EtcdOpsTask
   edit: {spec: {etcdName: other}}
   field: spec
-  advice: delete it if it hasn't begun, and create a new one
+  advice: delete it if it hasn't started, and create a new one
   instead: [{metadata: {labels: {team: storage}}}]
 - kind: EtcdOpsTask
   edit: {spec: {config: {onDemandSnapshot: {isFinal: true}}}}
   field: spec
-  advice: delete it if it hasn't begun, and create a new one
+  advice: delete it if it hasn't started, and create a new one
 - kind: EtcdOpsTask
   edit: {spec: {ttlSecondsAfterFinished: 60}}
   field: spec
-  advice: delete it if it hasn't begun, and create a new one
+  advice: delete it if it hasn't started, and create a new one
 - kind: EtcdCopyBackupsTask
   edit: {spec: {targetStore: {container: source, secretRef: {name: s}}}}
   field: spec

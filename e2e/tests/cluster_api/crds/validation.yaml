@@ -44,11 +44,11 @@ cases:
 - about: a name with a dot
   kind: Etcd
   with: {metadata: {name: etcd.main}}
-  refused: must be of lower-case letters, digits and dashes, start with a letter
+  refused: must consist of lower-case letters, digits and dashes, start with a letter
 - about: a name that starts with a digit
   kind: Etcd
   with: {metadata: {name: 1etcd}}
-  refused: must be of lower-case letters, digits and dashes, start with a letter
+  refused: must consist of lower-case letters, digits and dashes, start with a letter
 
 # --- Etcd: members ---------------------------------------------------------------
 - {about: no replicas, kind: Etcd, with: {spec: {replicas: null}}, refused: "spec.replicas: Required value"}
@@ -74,7 +74,7 @@ cases:
 - about: a member name prefix with a dot
   kind: Etcd
   with: {spec: {memberNamePrefix: blue.1}}
-  refused: must be of lower-case letters, digits and dashes, and not start or end with a dash
+  refused: must consist of lower-case letters, digits and dashes, and not start or end with a dash
 - about: a member name prefix that is too long
   kind: Etcd
   with: {spec: {memberNamePrefix: a234567890123456789012345678901234567890123456789012345678901234}}
@@ -83,21 +83,21 @@ cases:
   kind: Etcd
   with: {spec: {memberNamePrefix: blue}}
   then: {spec: {memberNamePrefix: green}}
-  refused: since members keep their names
-- {about: adding a member name prefix, kind: Etcd, then: {spec: {memberNamePrefix: blue}}, refused: since members keep their names}
+  refused: since members can't be renamed
+- {about: adding a member name prefix, kind: Etcd, then: {spec: {memberNamePrefix: blue}}, refused: since members can't be renamed}
 - about: removing the member name prefix
   kind: Etcd
   with: {spec: {memberNamePrefix: blue}}
   then: {spec: {memberNamePrefix: null}}
-  refused: since members keep their names
+  refused: since members can't be renamed
 
 # --- Etcd: pods and volumes --------------------------------------------------------
-- {about: a label's value with a slash, kind: Etcd, with: {spec: {labels: {app: a/b}}}, refused: a label's value must be}
+- {about: a label's value with a slash, kind: Etcd, with: {spec: {labels: {app: a/b}}}, refused: a label's value must consist of}
 - {about: an empty label's value, kind: Etcd, with: {spec: {labels: {app: ""}}}}
 - about: a Service label's value with a space
   kind: Etcd
   with: {spec: {etcd: {clientService: {labels: {team: "a b"}}}}}
-  refused: a label's value must be
+  refused: a label's value must consist of
 - {about: a storage class, kind: Etcd, with: {spec: {storageClass: fast}}, then: {spec: {replicas: 5}}}
 - {about: changing the storage class, kind: Etcd, with: {spec: {storageClass: fast}}, then: {spec: {storageClass: slow}}}
 - {about: adding a storage class, kind: Etcd, then: {spec: {storageClass: slow}}}
@@ -109,12 +109,12 @@ cases:
   kind: Etcd
   with: {spec: {volumeClaimTemplate: data}}
   then: {spec: {volumeClaimTemplate: other}}
-  refused: since volumes are found by it
-- {about: adding a volume claim template, kind: Etcd, then: {spec: {volumeClaimTemplate: data}}, refused: since volumes are found by it}
+  refused: since the volumes' names depend on it
+- {about: adding a volume claim template, kind: Etcd, then: {spec: {volumeClaimTemplate: data}}, refused: since the volumes' names depend on it}
 - about: a volume claim template with an upper-case letter
   kind: Etcd
   with: {spec: {volumeClaimTemplate: Data}}
-  refused: must be of lower-case letters, digits and dashes, and not start or end with a dash
+  refused: must consist of lower-case letters, digits and dashes, and not start or end with a dash
 - {about: growing the volumes, kind: Etcd, with: {spec: {storageCapacity: 10Gi}}, then: {spec: {storageCapacity: 20Gi}}}
 - {about: a storage capacity as a number, kind: Etcd, with: {spec: {storageCapacity: 10737418240}}}
 - {about: a storage capacity with an unknown suffix, kind: Etcd, with: {spec: {storageCapacity: 10GB}}, refused: must be a size like 512Mi}
@@ -152,12 +152,12 @@ cases:
 - about: a load balancer without TLS
   kind: Etcd
   with: {spec: {etcd: {clientService: {type: LoadBalancer}}}}
-  refused: would open etcd to the outside without TLS
+  refused: would expose etcd outside of Kubernetes without TLS
 - about: a node port that loses its TLS
   kind: Etcd
   with: {spec: {etcd: {clientService: {type: NodePort}, clientUrlTls: {managed: {}}}}}
   then: {spec: {etcd: {clientUrlTls: null}}}
-  refused: would open etcd to the outside without TLS
+  refused: would expose etcd outside of Kubernetes without TLS
 - about: authentication without TLS for the peers
   kind: Etcd
   then: {spec: {etcd: {authentication: true, clientUrlTls: {managed: {}}}}}
@@ -235,11 +235,11 @@ cases:
 - about: TLS without a CA
   kind: Etcd
   with: {spec: {etcd: {peerUrlTls: {serverTLSSecretRef: {name: peer}}}}}
-  refused: "set managed: {} to have Druid make the certificates"
+  refused: "set managed: {} to let Druid issue the certificates"
 - about: TLS for clients without any certificate
   kind: Etcd
   with: {spec: {etcd: {clientUrlTls: {}}}}
-  refused: "set managed: {} to have Druid make the certificates"
+  refused: "set managed: {} to let Druid issue the certificates"
 - about: TLS with managed certificates
   kind: Etcd
   with: {spec: {etcd: {clientUrlTls: {managed: {}}, peerUrlTls: {managed: {}, skipClientSANVerification: true}}}}
@@ -364,7 +364,7 @@ cases:
 - about: joining an existing cluster with managed certificates
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {peerUrlTls: {managed: {}}, bootstrapWithExistingCluster: {members: [{name: old-0, peerUrls: ["https://10.0.0.1:2380"]}], clientEndpoints: ["http://old.example.org:2379"]}}}}
-  refused: needs certificates of the CA of the existing cluster
+  refused: needs certificates from the CA of the existing cluster
 - about: an existing member's URL of the wrong scheme
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {bootstrapWithExistingCluster: {members: [{name: old-0, peerUrls: ["https://10.0.0.1:2380"]}], clientEndpoints: ["http://old.example.org:2379"]}}}}
@@ -384,11 +384,11 @@ cases:
 - about: the same existing member twice
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {bootstrapWithExistingCluster: {members: [{name: old-0, peerUrls: ["http://10.0.0.1:2380"]}, {name: old-0, peerUrls: ["http://10.0.0.2:2380"]}], clientEndpoints: ["http://old.example.org:2379"]}}}}
-  refused: the name of each member must be there only once
+  refused: member names must be unique
 - about: an existing member with an upper-case name
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {bootstrapWithExistingCluster: {members: [{name: Old-0, peerUrls: ["http://10.0.0.1:2380"]}], clientEndpoints: ["http://old.example.org:2379"]}}}}
-  refused: must be of lower-case letters, digits, dashes and dots, and start and end
+  refused: must consist of lower-case letters, digits, dashes and dots, and start and end
 - about: an existing member named like one of ours
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {bootstrapWithExistingCluster: {members: [{name: main-0, peerUrls: ["http://10.0.0.1:2380"]}], clientEndpoints: ["http://old.example.org:2379"]}}}}
@@ -461,7 +461,7 @@ cases:
 - {about: an unknown collection policy, kind: Etcd, with: {spec: {backup: {garbageCollectionPolicy: None}}}, refused: 'supported values: "Exponential", "LimitBased"'}
 - {about: a second store, kind: Etcd, with: {spec: {backup: {store: {provider: S3, container: abc, prefix: p}, secondary: {store: {provider: GCS, container: abc, prefix: p}, syncPeriod: 30m}}}}}
 - {about: a second store in another folder, kind: Etcd, with: {spec: {backup: {store: {provider: S3, container: abc, prefix: p}, secondary: {store: {provider: S3, container: abc, prefix: q}}}}}}
-- {about: a second store in the same place, kind: Etcd, with: {spec: {backup: {store: {provider: S3, container: abc, prefix: p}, secondary: {store: {provider: S3, container: abc, prefix: p}}}}}, refused: must be another place than store}
+- {about: a second store in the same place, kind: Etcd, with: {spec: {backup: {store: {provider: S3, container: abc, prefix: p}, secondary: {store: {provider: S3, container: abc, prefix: p}}}}}, refused: must differ from store}
 - {about: encrypted snapshots, kind: Etcd, with: {spec: {backup: {encryption: {secretRef: {name: keys}}}}}}
 - {about: encrypted snapshots without a key, kind: Etcd, with: {spec: {backup: {encryption: {secretRef: {}}}}}, refused: set the name of the Secret}
 - {about: signed snapshots, kind: Etcd, with: {spec: {backup: {store: {provider: S3, container: abc, prefix: p}, signing: {secretRef: {name: keys}, policy: IfPresent}}}}}
@@ -502,7 +502,7 @@ cases:
 - {about: a delta snapshot, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: delta, isFinal: false, timeoutSecondsDelta: 10}}}}}
 - {about: a final delta snapshot, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: delta, isFinal: true}}}}, refused: only a full snapshot can be final}
 - {about: a full snapshot that accepts fewer keys, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {acceptFewerKeys: true}}}}}
-- {about: a delta snapshot that accepts fewer keys, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: delta, acceptFewerKeys: true}}}}, refused: only a full snapshot can take the place of what was before}
+- {about: a delta snapshot that accepts fewer keys, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: delta, acceptFewerKeys: true}}}}, refused: only a full snapshot can replace the earlier backups}
 - {about: a snapshot of an unknown type, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: half}}}}, refused: 'supported values: "full", "delta"'}
 - {about: a full snapshot in too little time, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {timeoutSecondsFull: 60}}}}, refused: "should be greater than or equal to 120"}
 - {about: a delta snapshot in too little time, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: delta, timeoutSecondsDelta: 1}}}}, refused: "should be greater than or equal to 10"}
@@ -522,7 +522,7 @@ cases:
 - {about: an empty type of maintenance, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {maintenanceType: {}}}}}, refused: nothing to do}
 - {about: both forms of maintenance, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {maintenanceType: {etcdCompaction: true}, etcdCompaction: false}}}}, refused: not in both places}
 - {about: maintenance that does nothing, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {etcdCompaction: false}}}}, refused: nothing to do}
-- {about: a threshold for what isn't done, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {etcdCompaction: true, minReclaimable: 100Mi}}}}, refused: are about defragmentation}
+- {about: a threshold for what isn't done, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {etcdCompaction: true, minReclaimable: 100Mi}}}}, refused: apply only to defragmentation}
 - {about: more than all of the quota, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {etcdDefragmentation: true, minQuotaPercent: 101}}}}, refused: "should be less than or equal to 100"}
 - {about: a threshold that is no size, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandMaintenance: {etcdDefragmentation: true, minReclaimable: lots}}}}, refused: must be a size like 512Mi}
 - {about: a look at what could be recovered, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {}}}}}
@@ -531,13 +531,13 @@ cases:
 - {about: a survivor with another source, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {source: Backup, survivor: etcd-main-1}}}}, refused: a survivor is chosen only with source Survivor}
 - {about: a minimum without a source, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {minRevision: 1000}}}}, refused: minRevision needs a source}
 - {about: a rewind, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {revision: 5}, consent: {etcdUID: u, clusterID: a, afterRevision: 5, lastRevision: 9, authRevision: 1}}}}}}
-- {about: a rewind to nowhere, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {}}}}}, refused: say where to go back to}
+- {about: a rewind to nowhere, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {}}}}}, refused: choose the state to rewind to}
 - {about: a rewind to two states, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {revision: 5, snapshot: s}}}}}, refused: set only one of snapshot}
 - {about: a rewind within a timeline, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {revision: 5, timeline: a1}}}}}}
 - {about: a snapshot with a timeline, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {snapshot: s, timeline: a1}}}}}, refused: a snapshot has only one timeline}
 - {about: a restore of keys, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {prefix: "", at: {revision: 5}, consent: {clusterID: a, revision: 9, sourceRevision: 5, digest: d}}}}}}
-- {about: a restore of keys without a point, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {prefix: /a/, at: {}}}}}, refused: say when the keys were right}
-- {about: a restore of one key without a point, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {key: /a}}}}, refused: say when the keys were right}
+- {about: a restore of keys without a point, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {prefix: /a/, at: {}}}}}, refused: choose the state to restore the keys from}
+- {about: a restore of one key without a point, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {key: /a}}}}, refused: choose the state to restore the keys from}
 - {about: an undelete, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {objects: {namespace: shop}}}}}}
 - {about: a restore of a prefix and objects, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {prefix: /a/, objects: {namespace: shop}}}}}, refused: "set one of prefix, key and objects"}
 - {about: an exact undelete, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {objects: {namespace: shop}, exact: true}}}}, refused: exact is only for a prefix or a key}
@@ -620,7 +620,7 @@ cases:
   kind: EtcdCopyBackupsTask
   with: {metadata: {name: a23456789012345678901234567890123456789012345678901234567}}
   refused: must not be longer than 56 characters
-- {about: a pod label's value with a slash, kind: EtcdCopyBackupsTask, with: {spec: {podLabels: {a: b/c}}}, refused: a label's value must be}
+- {about: a pod label's value with a slash, kind: EtcdCopyBackupsTask, with: {spec: {podLabels: {a: b/c}}}, refused: a label's value must consist of}
 - {about: a copy onto itself, kind: EtcdCopyBackupsTask, with: {spec: {targetStore: {container: source, secretRef: {name: s}}}}, refused: are the same place}
 - {about: a copy to another account, kind: EtcdCopyBackupsTask, with: {spec: {targetStore: {container: source}}}}
 - {about: a copy from nowhere, kind: EtcdCopyBackupsTask, with: {spec: {sourceStore: {provider: null}}}, refused: set the provider of sourceStore}
@@ -670,7 +670,7 @@ cases:
 - about: a copy with a label's value with a slash
   kind: EtcdOpsTask
   with: {spec: {config: {onDemandSnapshot: null, etcdCopyBackups: {sourceStore: *source, targetStore: *target, podLabels: {app: a/b}}}}}
-  refused: a label's value must be
+  refused: a label's value must consist of
 - about: a copy with a label's name with a space
   kind: EtcdOpsTask
   with: {spec: {config: {onDemandSnapshot: null, etcdCopyBackups: {sourceStore: *source, targetStore: *target, podLabels: {a b: c}}}}}

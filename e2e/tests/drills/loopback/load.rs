@@ -58,7 +58,7 @@ async fn store_down() -> anyhow::Result<()> {
     let longest = writer.take_outages().longest_gap;
     ensure!(longest < Duration::from_secs(2), "a write took {longest:?}");
     check_chain(&rig, last).await?;
-    for (what, times) in [("backups don't work", 1), ("backups work again", 1)] {
+    for (what, times) in [("backups are failing", 1), ("backups work again", 1)] {
         let count = rig.members[leader].steward_log().matches(what).count();
         ensure!(count == times, "{what:?} is logged {count} times");
     }

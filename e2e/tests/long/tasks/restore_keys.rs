@@ -95,7 +95,7 @@ async fn undelete_objects(ns: &TestNamespace, shop: &TestNamespace) -> Result<()
         "keys restore t1 /registry/configmaps/{name}/precious-1 --single --at {}",
         Timestamp::now()
     );
-    ctl.prints(&line, "With that value already: 1\n").await.map(drop)
+    ctl.prints(&line, "Already identical: 1\n").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -197,7 +197,7 @@ async fn a_restore_of_keys_outlasts_its_steward_but_no_rewind() -> Result<()> {
 
         ns.start_task("back", &preview(&ns, "look-again", revision).await?)
             .await?;
-        ns.wait_for_task("back", InProgress, "writes the keys").await?;
+        ns.wait_for_task("back", InProgress, "writing the keys").await?;
         ns.signal("t1-0", "etcd-steward", "KILL").await?;
         let result = ns.task_result("back").await?.restore_keys.context("a result")?;
         ensure!(result.created.count == i64::from(KEYS), "{result:?}");

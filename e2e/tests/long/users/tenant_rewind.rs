@@ -67,10 +67,9 @@ async fn add_objects(guest: &TestNamespace, name: &str) -> Result<()> {
 async fn kill_the_steward_while_it_writes(ns: &TestNamespace) -> Result<()> {
     let writer = async || {
         let tasks = ns.api::<EtcdOpsTask>().list(&ListParams::default()).await?;
-        let writing = tasks
-            .iter()
-            .map(|task| json!(task.status))
-            .find(|status| status["state"] == "InProgress" && status.to_string().contains("writes the keys"));
+        let writing = tasks.iter().map(|task| json!(task.status)).find(|status| {
+            status["state"] == "InProgress" && status.to_string().contains("writing the keys")
+        });
         let operation = writing.context("no task writes")?.to_string();
         let pods = ["t1-0", "t1-1", "t1-2"];
         pods.into_iter()

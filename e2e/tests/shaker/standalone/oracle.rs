@@ -9,8 +9,8 @@ use super::site::History;
 const REVISIONS: usize = 4;
 /// What the refusals of a time say that no steward can vouch for.
 const UNKNOWN_TIME: [&str; 4] = [
-    "isn't known what was there at that time",
-    "no delta snapshot says",
+    "the state at the requested time isn't known",
+    "no delta snapshot records",
     "no full snapshot was taken before",
     // A delta that is dated in the future is left out.
     "are missing between",

@@ -210,7 +210,7 @@ async fn a_compaction_job_of_another_cluster_is_ignored() -> anyhow::Result<()> 
     copy_snapshot(&two.store(), &rig.store(), &forged)?;
     rig.wait_until("the backup owner has checked it", async || {
         let log = rig.members[0].steward_log();
-        ensure!(log.contains("ignoring a full snapshot of another history"));
+        ensure!(log.contains("ignoring a full snapshot that doesn't match"));
         Ok(())
     })
     .await?;

@@ -179,7 +179,7 @@ async fn a_snapshot_waits_until_the_callers_key_has_reached_the_pod() -> anyhow:
         .await
         .err()
         .context("it was taken")?;
-    ensure!(refusal.message().contains("don't have the keys"), "{refusal:?}");
+    ensure!(refusal.message().contains("don't use the keys"), "{refusal:?}");
 
     // Even a delta succeeds only when the new key alone restores all.
     fs::write(keys.path().join("key"), new)?;

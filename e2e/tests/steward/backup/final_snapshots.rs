@@ -118,7 +118,7 @@ async fn no_final_snapshot_is_the_last_one_while_clients_write() -> anyhow::Resu
             .create_snapshot(request)
             .await;
         let status = refused.err().context("it was taken")?;
-        ensure!(status.message().contains("the cluster went on"), "{status:?}");
+        ensure!(status.message().contains("the cluster advanced"), "{status:?}");
         Ok(())
     })
     .await?;

@@ -214,7 +214,7 @@ async fn pending_snapshots_are_stored_after_an_outage() -> anyhow::Result<()> {
     let held = rig.put("/held/", 5).await?;
     let count_in_log = |what: &str| rig.members[0].steward_log().matches(what).count();
     rig.wait_until("the failure is logged", async || {
-        ensure!(count_in_log("backups don't work") == 1);
+        ensure!(count_in_log("backups are failing") == 1);
         Ok(())
     })
     .await?;
@@ -242,7 +242,7 @@ async fn pending_snapshots_are_stored_after_an_outage() -> anyhow::Result<()> {
     })
     .await?;
     ensure!(
-        count_in_log("backups don't work") == 1,
+        count_in_log("backups are failing") == 1,
         "{}",
         rig.members[0].steward_log()
     );

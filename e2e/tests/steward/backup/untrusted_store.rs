@@ -35,7 +35,7 @@ fn inflate(delta: &Path) -> io::Result<()> {
 
 #[tokio::test]
 async fn oversized_cut_and_removed_objects_are_named_and_backups_go_on() -> anyhow::Result<()> {
-    alter_deltas(true, "inflates to more than").await
+    alter_deltas(true, "decompresses to more than").await
 }
 
 /// By default, the size limit is far above the enlarged delta, so the steward reads all of it.
@@ -62,7 +62,7 @@ async fn alter_deltas(is_strict: bool, cause_of_enlarged: &str) -> anyhow::Resul
     rig.start_all()?;
     rig.wait_until_ready().await?;
     // After the first verification, only listings can notice the faults.
-    rig.wait_for_condition("BackupVerified", "whole up to revision 1")
+    rig.wait_for_condition("BackupVerified", "intact up to revision 1")
         .await?;
     for (round, (fault, cause)) in faults.into_iter().enumerate() {
         rig.wait_until_reported(rig.put(&format!("/kept/{round}/a"), 1).await?)
@@ -84,7 +84,7 @@ async fn alter_deltas(is_strict: bool, cause_of_enlarged: &str) -> anyhow::Resul
             Ok(())
         })
         .await?;
-        rig.wait_for_condition("BackupVerified", &format!("whole up to revision {last}"))
+        rig.wait_for_condition("BackupVerified", &format!("intact up to revision {last}"))
             .await?;
     }
     let peak = rig.members[0].peak_memory()?;

@@ -122,7 +122,7 @@ async fn members_that_answer_slowly_have_not_lost_their_data() -> anyhow::Result
         &rig,
         0,
         "PeersUnreachable",
-        "t1-1 doesn't say what is on its volume",
+        "t1-1 hasn't reported what is on its volume",
     )
     .await?;
     sleep(START_TIME).await;
@@ -151,7 +151,7 @@ async fn members_that_start_late_have_not_lost_their_data() -> anyhow::Result<()
         &rig,
         0,
         "PeersUnreachable",
-        "t1-2 doesn't say what is on its volume",
+        "t1-2 hasn't reported what is on its volume",
     )
     .await?;
     // One of them is no quorum, but it has data.
@@ -196,7 +196,7 @@ async fn a_recreated_etcd_without_its_first_claim() -> anyhow::Result<()> {
     rig.members[0].wipe_volume()?;
     // It starts first.
     rig.members[0].start()?;
-    wait_until_waiting(&rig, 0, "MembersUnknown", "doesn't say").await?;
+    wait_until_waiting(&rig, 0, "MembersUnknown", "hasn't reported").await?;
     rig.start_all()?;
     wait_until_all_serve(&rig, cluster).await?;
     ensure!(

@@ -259,7 +259,7 @@ async fn a_lost_member_never_starts_alone() -> anyhow::Result<()> {
         ensure!(
             rig.members[2]
                 .steward_log()
-                .contains("none of the Etcd's members"),
+                .contains("isn't one of the Etcd's members"),
             "{}",
             rig.members[2].steward_log()
         );

@@ -67,7 +67,7 @@ async fn rejoins_after_rollback(etcd: &'static str) -> anyhow::Result<()> {
     let log = member.steward_log();
     let line = log
         .lines()
-        .find(|line| line.contains("DataBehind") && line.contains("given up"));
+        .find(|line| line.contains("DataBehind") && line.contains("outdated data"));
     let line = line.context("no reason is logged")?;
     ensure!(line.contains("raft index"), "{line}");
     ensure!(

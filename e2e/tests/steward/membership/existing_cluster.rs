@@ -23,7 +23,10 @@ async fn an_only_member_joins_the_named_cluster_and_makes_no_other() -> anyhow::
     rig.put("/stale/", 1).await?;
     rig.kill_all();
     rig.recreate_etcd("u-3")?;
-    for cause in ["isn't of the cluster to join", "WrongCluster"] {
+    for cause in [
+        "doesn't belong to the cluster that this Etcd is to join",
+        "WrongCluster",
+    ] {
         start_joining(&mut rig, &old.members[1], &old.members[1].peer_url())?;
         rig.wait_for_condition("Initialized", cause).await?;
         rig.kill_all();
@@ -33,7 +36,7 @@ async fn an_only_member_joins_the_named_cluster_and_makes_no_other() -> anyhow::
     rig.recreate_etcd("u-2")?;
 
     start_joining(&mut rig, &old.members[0], &old.members[1].peer_url())?;
-    rig.wait_for_condition("Initialized", "leads to another cluster")
+    rig.wait_for_condition("Initialized", "belongs to another cluster, with")
         .await?;
     start_joining(&mut rig, &old.members[0], &old.members[0].peer_url())?;
     rig.wait_until_ready().await?;

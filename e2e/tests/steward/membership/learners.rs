@@ -82,10 +82,10 @@ async fn learners_are_not_updated_on_affected_versions() -> anyhow::Result<()> {
         let log = rig.members[1].steward_log();
         let line = log
             .lines()
-            .rfind(|line| line.contains("isn't told this member's new peer URLs"));
+            .rfind(|line| line.contains("not updating this member's peer URLs"));
         let line = line.context("no refusal is logged")?;
         ensure!(
-            line.contains("3.5.16") && line.contains("forgets that a learner is one"),
+            line.contains("3.5.16") && line.contains("mistakes a learner for a voter"),
             "{line}"
         );
         Ok(())
@@ -117,7 +117,9 @@ async fn a_learner_reports_its_progress() -> anyhow::Result<()> {
             "{progress:?}"
         );
         let (reason, message) = rig.members[1].condition("Ready").await?;
-        let has_figure = message.contains("MiB received") || message.contains("entries behind");
+        let has_figure = message.contains("MiB received")
+            || message.contains(" behind")
+            || message.contains("1 entry behind");
         ensure!(reason == "LearnerCatchingUp" && has_figure, "{reason}: {message}");
         let mut shares = shares.lock();
         shares.push(progress.done);

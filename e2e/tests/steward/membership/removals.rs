@@ -67,7 +67,7 @@ async fn a_member_that_the_others_need_is_not_removed() -> anyhow::Result<()> {
         .await?
         .err()
         .context("it removed itself")?;
-    ensure!(own.message().contains("another member"), "{own:?}");
+    ensure!(own.message().contains("a member other than"), "{own:?}");
     rig.members[1].kill();
     // It may have led: then the others elect a leader first.
     rig.wait_until("it is refused", async || {
@@ -76,7 +76,7 @@ async fn a_member_that_the_others_need_is_not_removed() -> anyhow::Result<()> {
             .await?
             .err()
             .context("it was removed")?;
-        let expected = "of 2 voters 1 serve, and 2 are needed";
+        let expected = "the number of serving voters is 1 of 2, and a quorum needs 2";
         ensure!(refused.message().contains(expected), "{refused:?}");
         Ok(())
     })

@@ -329,7 +329,7 @@ async fn the_restored_snapshots_are_reported() -> anyhow::Result<()> {
     let since = reported["coveredUntil"].as_str().context("a time")?;
     ensure!(reported["deltas"] == deltas && !since.is_empty(), "{reported}");
     let message = reported["message"].as_str().context("a message")?;
-    let deltas = format!("{} deltas", stored.len() - 1);
+    let deltas = format!("and {deltas} delta");
     ensure!(
         message.contains(&deltas) && message.contains("is lost"),
         "{message}"
@@ -376,7 +376,7 @@ async fn progress_is_shown() -> anyhow::Result<()> {
         if let Ok(reported) = status(&rig).await {
             let progress = &reported["initialization"];
             let message = progress["message"].as_str().unwrap_or_default();
-            if message.starts_with("restores") && seen.insert(message.to_owned()) {
+            if message.starts_with("restoring: ") && seen.insert(message.to_owned()) {
                 percents.extend(progress["progressPercent"].as_i64());
             }
             if reported["lastRestoration"]["status"] == "Success" {

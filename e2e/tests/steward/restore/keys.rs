@@ -203,14 +203,14 @@ async fn missing_keys_come_back_and_what_changed_after_the_preview_stays() -> an
                 overwrite: true,
                 ..request.clone()
             },
-            "the consent is for another",
+            "(consent) was made for another",
         ),
         (
             RestoreKeysRequest {
                 prefix: "/".to_owned(),
                 ..request.clone()
             },
-            "the consent is for another",
+            "(consent) was made for another",
         ),
         (self::request("/c/", 2), "no key had this prefix"),
         (self::request("/a/", 999), "read the backups"),
@@ -280,7 +280,7 @@ async fn a_restore_of_the_cluster_ends_the_consent() -> anyhow::Result<()> {
     ensure!(
         warnings
             .iter()
-            .any(|warning| warning.contains("has abandoned the history")),
+            .any(|warning| warning.contains("abandoned the timeline")),
         "{warnings:?}"
     );
     ensure!(counts(&restore(&rig.members[0], &later).await?) == [3, 0, 0, 0, 0, 0]);

@@ -152,7 +152,8 @@ async fn check_backups_go_on(rig: &Rig, stored: i64, last: i64) -> anyhow::Resul
     for unexpected in [
         "HistoryDiffers",
         "StoreAhead",
-        "another history",
+        "the cluster is only at",
+        "match this cluster's data",
         "has compacted revisions",
     ] {
         ensure!(!log.contains(unexpected), "{unexpected}: {log}");
@@ -346,7 +347,9 @@ async fn the_revision_is_kept_on_request() -> anyhow::Result<()> {
     ensure!(rig.full_snapshots()?.len() == 2, "{:?}", rig.snapshots()?);
     let log = rig.members[0].steward_log();
     ensure!(
-        !log.contains("HistoryDiffers") && !log.contains("another history"),
+        !log.contains("HistoryDiffers")
+            && !log.contains("the cluster is only at")
+            && !log.contains("match this cluster's data"),
         "{log}"
     );
     let watched = watch(&mut rig.client().await?, stored + 1, 10).await?;

@@ -72,7 +72,7 @@ async fn a_rewind_whose_snapshots_are_gone_keeps_the_old_data() -> anyhow::Resul
     let (mut rig, plan) = rehearsed().await?;
     fs::remove_file(rig.store().join("v2").join(&plan.full_snapshot))?;
     rig.start_all()?;
-    rig.wait_for_condition("Initialized", "no longer give what the consent names")
+    rig.wait_for_condition("Initialized", "no longer match the preview that was approved")
         .await?;
     rig.api.annotate("t1-0", &json!({annotation::RECOVERY: null}))?;
     rig.wait_until_ready().await?;
@@ -100,7 +100,7 @@ async fn the_abandoned_history_does_not_come_back_by_itself() -> anyhow::Result<
     // The refusal outlasts the report of the attempt that has failed.
     for _ in 0..2 {
         rig.start_all()?;
-        rig.wait_for_condition("Initialized", "has given up all after revision")
+        rig.wait_for_condition("Initialized", "discarded everything after revision")
             .await?;
         ensure!(rig.members[0].etcd_pid().is_none(), "etcd runs");
         rig.kill_all();

@@ -123,7 +123,7 @@ async fn ambiguous_sources_are_refused() -> anyhow::Result<()> {
     let (point, store) = (json!({"revision": back_up(&mut rig).await?}), rig.store());
     create_again(&mut rig, "u-2")?;
     start_from(&mut rig, &store, &point)?;
-    rig.wait_for_condition("Initialized", "has the same backups")
+    rig.wait_for_condition("Initialized", "contains the same backups")
         .await?;
     rig.kill_all();
 

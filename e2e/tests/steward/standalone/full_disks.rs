@@ -75,7 +75,10 @@ fn temporary_files_leave_the_reserve_free_and_their_failure_shows_in_a_metric() 
         &["prove", "--etcd", &etcd.to_string_lossy()],
     ] {
         let refusal = cluster.refusal(command)?;
-        ensure!(refusal.contains("stay free for etcd"), "{command:?}: {refusal}");
+        ensure!(
+            refusal.contains("are reserved for etcd"),
+            "{command:?}: {refusal}"
+        );
     }
     Ok(())
 }

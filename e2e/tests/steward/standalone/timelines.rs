@@ -288,7 +288,10 @@ fn a_copy_fails_if_its_limits_leave_out_the_newest_state() -> Result<()> {
         "--store-prefix=copy",
     ];
     let refusal = cluster.refusal(&[&copy[..], &["--max-backups-to-copy=1"]].concat())?;
-    ensure!(refusal.contains("copy again without limits"), "{refusal}");
+    ensure!(
+        refusal.contains("copy again without --max-backups-to-copy"),
+        "{refusal}"
+    );
     cluster.run(&[&copy[..], &["--max-backups-to-copy=2"]].concat())?;
     assert_eq!(restored_keys(&cluster, &["--store-prefix=copy"])?, ["/restored"]);
     Ok(())

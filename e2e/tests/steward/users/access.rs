@@ -122,7 +122,7 @@ async fn an_old_login_stays_until_the_new_one_works() -> anyhow::Result<()> {
     root.user_add("next", "other", None).await?;
     keep_previous_login(&rig)?;
     for (password, fault) in [
-        ("wrong", "has another password"),
+        ("wrong", "has a different password"),
         ("other", "lacks the role root"),
     ] {
         rig.members[0].set_etcd_user("next", password)?;
@@ -176,7 +176,7 @@ async fn only_data_that_the_steward_gets_into_is_restored() -> anyhow::Result<()
     rig.kill_all();
     write_certificates(&rig, "root")?;
     rig.start_all()?;
-    rig.wait_for_condition("LoginAccepted", "Druid goes on as user root")
+    rig.wait_for_condition("LoginAccepted", "Druid continues as user root")
         .await?;
     rig.wait_for_condition("BackupReady", "BackupSucceeded").await
 }
@@ -235,7 +235,7 @@ async fn backups_that_no_login_of_the_spec_gets_into_are_not_verified() -> anyho
     rig.wait_for_condition("BackupVerified", "CredentialsMissing")
         .await?;
     rig.members[0].set_etcd_user("root", "secret")?;
-    rig.wait_for_condition("BackupVerified", "is whole up to revision")
+    rig.wait_for_condition("BackupVerified", "is intact up to revision")
         .await
 }
 
@@ -318,7 +318,7 @@ async fn ends_lock_outs(size: usize, etcd: &'static str, peer_tls: bool) -> anyh
     expect_backups(&rig, "root", "secret").await?;
     ensure!(processes(&rig) == before, "an etcd was restarted");
     for log in rig.members.iter().map(Member::steward_log) {
-        ensure!(!log.contains("make Druid's user through"), "{log}");
+        ensure!(!log.contains("create Druid's user through"), "{log}");
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! Replaces the CA of this installation while controllers and stewards call each other. See
-//! docs/design/0029-managed-cas.md.
+//! docs/design/0002-certificates.md#replacing-druids-own-cas.
 //!
 //! First all processes trust both CAs, then all get certificates of the new one, and then the old one is dropped.
 //!

@@ -1,5 +1,6 @@
 //! Limits how many clusters have their pods replaced at the same time, so that a broken version of Druid, or a bad
-//! change of many Etcds, stops after that many clusters. See docs/design/0022-pending-updates.md.
+//! change of many Etcds, stops after that many clusters.
+//! See docs/design/0020-pod-rollouts.md#limiting-concurrent-rollouts.
 //!
 //! # Invariants
 //!

@@ -2,7 +2,7 @@
 //! its probation, roll it back, or withhold it.
 //!
 //! This needs only the applied objects, so it goes on while the spec is invalid, or waits for a request. See
-//! docs/design/0054-one-setup.md.
+//! docs/design/0020-pod-rollouts.md#probation-and-rollback.
 //!
 //! # Invariants
 //!

@@ -1,5 +1,5 @@
 //! Makes an update of Druid prove itself on each cluster, and halts it where the proof fails. See
-//! docs/design/0022-pending-updates.md.
+//! docs/design/0020-pod-rollouts.md#halting-a-broken-update.
 //!
 //! A *trial* lasts from the first stop of a member until the probation is over and, if the backups worked before, the new
 //! stewards have stored a snapshot and read it back. [`rollback`](super::rollback) undoes an update that fails.

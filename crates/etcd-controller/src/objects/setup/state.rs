@@ -1,4 +1,5 @@
-//! The states of a setup, and the transitions between them. Pure. docs/design/0054-one-setup.md has the diagram.
+//! The states of a setup, and the transitions between them. Pure.
+//! docs/design/0020-pod-rollouts.md#probation-and-rollback has the diagram.
 //!
 //! Each change of the state goes through [`next`]. The callers observe an [`Event`], and carry out the [`Action`].
 //!

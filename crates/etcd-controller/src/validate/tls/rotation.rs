@@ -1,5 +1,5 @@
 //! Decides which certificates and CAs the members get, so that they are replaced without an outage. See
-//! docs/design/0027-replacing-cas.md.
+//! docs/design/0002-certificates.md#replacing-a-ca-of-etcd.
 //!
 //! etcd reads its certificate again for each connection, but the CAs that it trusts only when it starts. If a CA and
 //! the certificates that it has signed changed at once, members that have restarted and members that haven't would

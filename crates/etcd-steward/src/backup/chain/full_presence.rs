@@ -14,7 +14,7 @@
 //! 404. If the listing that follows fails too, the store is down, and the delta waits. If the listing succeeds, and a
 //! second read gets a 404 again, the owner starts over and begins a new chain.
 //!
-//! See docs/design/0015-one-prefix-one-cluster.md.
+//! See docs/design/0013-timelines.md#continuing-a-chain.
 
 use std::time::Duration;
 

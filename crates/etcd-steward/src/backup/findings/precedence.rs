@@ -16,7 +16,7 @@
 //! store, sees that B can't know of it ([`find_unaware`]), and takes a full snapshot as a sign of life. That snapshot
 //! is newer than B's first one, so B stops with `PrefixInUse` ([`must_yield_to`]).
 //!
-//! See docs/design/0015-one-prefix-one-cluster.md.
+//! See docs/design/0013-timelines.md#two-clusters-with-the-same-prefix.
 
 use std::time::Duration;
 

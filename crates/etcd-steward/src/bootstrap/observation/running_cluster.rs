@@ -191,7 +191,8 @@ impl RunningCluster {
     }
 
     /// With such a quorum, this member can be removed however many other voters are down: removing a voter that doesn't
-    /// run never costs the quorum, and etcd applies one membership change at a time. See docs/design/0012-rejoin.md.
+    /// run never costs the quorum, and etcd applies one membership change at a time.
+    /// See docs/design/0005-member-startup.md#rejoining.
     pub(super) async fn ask_other_voters(&mut self, context: &MemberContext) -> OtherVoters {
         let listed = list_members(&mut self.client.clone(), Consistency::Quorum).await;
         if let Ok(listed) = &listed {

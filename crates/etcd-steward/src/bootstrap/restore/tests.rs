@@ -106,7 +106,7 @@ async fn leases_without_a_known_ttl_are_reported() {
         .status
         .read(|status| status.last_restoration.clone()?.message);
     let message = message.unwrap();
-    assert!(message.contains("TTL of 2 leases"), "{message}");
+    assert!(message.contains("TTL of 2 of the leases"), "{message}");
 }
 
 /// The database is also restored if an earlier restore had recorded its new cluster, and ended before it replaced the

@@ -294,7 +294,11 @@ impl<'a> SurvivingData<'a> {
                 (source, Some(data), Offer::of_database(member)?)
             }
             Some(source @ RecoverySource::Backup) => (source, None, Offer::of_backups(self.members)?),
-            _ => return Err(TaskError::unsupported("the source must be Survivor or Backup".to_owned())),
+            _ => {
+                return Err(TaskError::unsupported(
+                    "the source must be Survivor or Backup".to_owned(),
+                ));
+            }
         };
         let (revision, wanted) = (offer.revision, config.min_revision.unwrap_or(0));
         if let Some(gap) = offer.gap.filter(|_| wanted != revision) {

@@ -131,7 +131,7 @@ async fn a_time_between_two_full_snapshots_is_refused() {
     let check = check_rewind(member(folder.path()), Arc::new(store.unwrap()), point, None, None)
         .await
         .unwrap();
-    assert!(check.damage.contains("no delta snapshot says"), "{check:?}");
+    assert!(check.damage.contains("no delta snapshot records"), "{check:?}");
 }
 
 #[tokio::test]
