@@ -30,7 +30,7 @@ fn reorders(char: char) -> bool {
 }
 
 /// A number with its noun, such as "1 key" or "3 keys". The noun must form its plural with an "s".
-pub fn counted<N: Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
+pub fn counted<N: Copy + Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
     let ending = if number == N::from(1) { "" } else { "s" };
     format!("{number} {noun}{ending}")
 }

@@ -161,7 +161,7 @@ fn other_option(account: &mut Account, old: Old<'_>, written: &Value, option: &s
             account.needless(name, "The new members serve metrics at the same port");
         }
         "config-file" if source.file(value).is_some() => {
-            account.needless(name, "The options in this file were read")
+            account.needless(name, "The options in this file were read");
         }
         _ if OF_MEMBER.contains(&option) || option.starts_with("discovery") => {
             account.needless(

@@ -114,7 +114,7 @@ async fn a_restore_waits_for_the_only_volume_that_has_come_back() -> anyhow::Res
         ensure!(message.contains(text), "{reason}: {message}");
         Ok(())
     };
-    rig.wait_until("it waits", async || says(&rig, "before a restore").await)
+    rig.wait_until("it waits", async || says(&rig, "Before a restore").await)
         .await?;
     rig.start_all()?;
     rig.wait_until("it finds the data", async || says(&rig, "t1-2 has data").await)
