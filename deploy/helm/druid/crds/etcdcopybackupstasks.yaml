@@ -86,12 +86,12 @@ spec:
                   type: string
                   x-kubernetes-validations:
                   - message: >-
-                      a label's value must be of letters, digits, dashes, underscores and dots, and
-                      start and end with a letter or digit
+                      a label's value must consist of letters, digits, dashes, underscores and dots,
+                      and start and end with a letter or digit
                     rule: self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')
                 description: >-
-                  Labels of the nodes that the Job's pod may run on, for example of the one with
-                  the folder of a Local store.
+                  Labels of the nodes that the Job's pod may run on, for example the node that
+                  contains a Local store.
                 maxProperties: 64
                 type: object
                 x-kubernetes-validations:
@@ -130,8 +130,8 @@ spec:
                   type: string
                   x-kubernetes-validations:
                   - message: >-
-                      a label's value must be of letters, digits, dashes, underscores and dots, and
-                      start and end with a letter or digit
+                      a label's value must consist of letters, digits, dashes, underscores and dots,
+                      and start and end with a letter or digit
                     rule: self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')
                 description: Extra labels for the Job's pod, for example to pass network policies.
                 maxProperties: 64
@@ -246,7 +246,7 @@ spec:
                         with a letter or digit
                       rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9._]+[a-zA-Z0-9]$')
                   endpointOverride:
-                    description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. For an identity of the pod, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
+                    description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. With workload identity, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
                     maxLength: 2048
                     type: string
                     x-kubernetes-validations:
@@ -258,7 +258,7 @@ spec:
                     description: "Ignored: the steward asks the store which objects are protected."
                     properties:
                       retentionType:
-                        description: "What has the retention period. Only `bucket`: the whole container, where its owner has set one."
+                        description: "What the retention period applies to. Only `bucket`: the whole container, if its owner set one."
                         enum:
                         - bucket
                         type: string
@@ -268,7 +268,7 @@ spec:
                   prefix:
                     description: >-
                       Path in the container below which all snapshots are stored. Two clusters must
-                      not have the same one. Slashes at its start and end are ignored.
+                      not share it. Slashes at its start and end are ignored.
                     maxLength: 512
                     type: string
                     x-kubernetes-validations:
@@ -312,13 +312,13 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .prefix
-                  message: "set a prefix: backups of two clusters must not lie in the same place"
+                  message: "set a prefix: backups of two clusters must not share a location"
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (!has(self.provider) || self.provider == '' ||
                     (has(self.prefix) && self.prefix != ''))
                 - fieldPath: .prefix
-                  message: "set a prefix: backups of two clusters must not lie in the same place"
+                  message: "set a prefix: backups of two clusters must not share a location"
                   rule: >-
                     (!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix
                     != '')) || !(!has(oldSelf.provider) || oldSelf.provider == '' ||
@@ -375,7 +375,7 @@ spec:
                         with a letter or digit
                       rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9._]+[a-zA-Z0-9]$')
                   endpointOverride:
-                    description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. For an identity of the pod, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
+                    description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. With workload identity, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
                     maxLength: 2048
                     type: string
                     x-kubernetes-validations:
@@ -387,7 +387,7 @@ spec:
                     description: "Ignored: the steward asks the store which objects are protected."
                     properties:
                       retentionType:
-                        description: "What has the retention period. Only `bucket`: the whole container, where its owner has set one."
+                        description: "What the retention period applies to. Only `bucket`: the whole container, if its owner set one."
                         enum:
                         - bucket
                         type: string
@@ -397,7 +397,7 @@ spec:
                   prefix:
                     description: >-
                       Path in the container below which all snapshots are stored. Two clusters must
-                      not have the same one. Slashes at its start and end are ignored.
+                      not share it. Slashes at its start and end are ignored.
                     maxLength: 512
                     type: string
                     x-kubernetes-validations:
@@ -441,13 +441,13 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .prefix
-                  message: "set a prefix: backups of two clusters must not lie in the same place"
+                  message: "set a prefix: backups of two clusters must not share a location"
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (!has(self.provider) || self.provider == '' ||
                     (has(self.prefix) && self.prefix != ''))
                 - fieldPath: .prefix
-                  message: "set a prefix: backups of two clusters must not lie in the same place"
+                  message: "set a prefix: backups of two clusters must not share a location"
                   rule: >-
                     (!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix
                     != '')) || !(!has(oldSelf.provider) || oldSelf.provider == '' ||
@@ -564,7 +564,7 @@ spec:
                   description: One aspect of an object's state.
                   properties:
                     cause:
-                      description: What has been observed, for programs.
+                      description: The cause in machine-readable form.
                       properties:
                         container:
                           description: The container that fails.
@@ -575,18 +575,18 @@ spec:
                           maxLength: 128
                           type: string
                         members:
-                          description: The members that are affected.
+                          description: The affected members.
                           items:
                             maxLength: 253
                             type: string
                           maxItems: 256
                           type: array
                         storeReason:
-                          description: The reason for which a store has failed.
+                          description: Why a backup store failed.
                           maxLength: 128
                           type: string
                         type:
-                          description: The kind of cause, if the reason doesn't tell it.
+                          description: The kind of cause, if the reason is ambiguous.
                           enum:
                           - OutOfMemory
                           - PeersUnreachable
@@ -603,11 +603,11 @@ spec:
                       format: date-time
                       type: string
                     lastUpdateTime:
-                      description: "When the condition was last determined. Only objects written by etcd-druid have it: Druid doesn't write a status that hasn't changed."
+                      description: "When the condition was last determined. Only etcd-druid sets it: Druid doesn't write an unchanged status."
                       format: date-time
                       type: string
                     message:
-                      description: The reason in a sentence, with what to do about it if something is needed.
+                      description: The reason in a sentence, and what to do, if anything.
                       maxLength: 32768
                       type: string
                     observedGeneration:
@@ -649,7 +649,7 @@ spec:
                 format: int64
                 type: integer
               progress:
-                description: "Progress in a few words: `12 copied, 28 were there`."
+                description: "Progress in a few words: `12 copied, 28 already present`."
                 maxLength: 256
                 type: string
               state:
@@ -667,7 +667,7 @@ spec:
         title: EtcdCopyBackupsTask
         type: object
         x-kubernetes-validations:
-        - message: "the name must not be longer than 56 characters: the name of the Job is made of it"
+        - message: "the name must not be longer than 56 characters: the Job's name is derived from it"
           optionalOldSelf: true
           rule: oldSelf.hasValue() || size(self.metadata.name) <= 56
     served: true

@@ -34,7 +34,7 @@ spec:
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - description: "why it is ready or isn't: what a member waits for"
+    - description: why the member is ready or not, such as what it waits for
       jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Reason
       type: string
@@ -49,7 +49,7 @@ spec:
       jsonPath: .status.dbSizeInUse
       name: In use
       type: string
-    - description: raft entries that the leader is ahead
+    - description: Raft entries by which the member lags behind
       jsonPath: .status.behind
       name: Behind
       type: integer
@@ -84,19 +84,19 @@ spec:
             properties:
               abandonedRevisions:
                 description: >-
-                  What the last rewind or recovery by this member has given up. It counts only
-                  while the member is in that cluster.
+                  The revisions that this member's last rewind or recovery discarded. Applies
+                  only while the member is in the resulting cluster.
                 properties:
                   after:
                     description: The last revision that this cluster has kept.
                     format: int64
                     type: integer
                   before:
-                    description: The revision at which it has started.
+                    description: The revision at which this cluster started.
                     format: int64
                     type: integer
                   clusterID:
-                    description: ID of the cluster that was made without them.
+                    description: ID of the cluster that was created without these revisions.
                     maxLength: 16
                     type: string
                 required:
@@ -119,8 +119,8 @@ spec:
                 type: array
               authentication:
                 description: >-
-                  How far the member has followed `spec.etcd.authentication`. Absent unless Druid
-                  keeps authentication on, or is to switch it.
+                  How far the member has applied `spec.etcd.authentication`. Absent unless Druid
+                  keeps authentication on, or has to switch it.
                 enum:
                 - Prepared
                 - Enabled
@@ -130,9 +130,9 @@ spec:
                 type: boolean
               behind:
                 description: >-
-                  Raft entries that the newest entry of all members that answer is ahead of what
-                  this member has applied, rounded down, below 1000 to 0; how far a learner still
-                  has to go.
+                  How many Raft entries this member has yet to apply to catch up with the newest
+                  entry of any reachable member. Rounded down, and 0 below 1000. Shows a learner's
+                  progress.
                 format: int64
                 type: integer
               bootstrap:
@@ -180,7 +180,7 @@ spec:
                   description: One aspect of an object's state.
                   properties:
                     cause:
-                      description: What has been observed, for programs.
+                      description: The cause in machine-readable form.
                       properties:
                         container:
                           description: The container that fails.
@@ -191,18 +191,18 @@ spec:
                           maxLength: 128
                           type: string
                         members:
-                          description: The members that are affected.
+                          description: The affected members.
                           items:
                             maxLength: 253
                             type: string
                           maxItems: 256
                           type: array
                         storeReason:
-                          description: The reason for which a store has failed.
+                          description: Why a backup store failed.
                           maxLength: 128
                           type: string
                         type:
-                          description: The kind of cause, if the reason doesn't tell it.
+                          description: The kind of cause, if the reason is ambiguous.
                           enum:
                           - OutOfMemory
                           - PeersUnreachable
@@ -219,11 +219,11 @@ spec:
                       format: date-time
                       type: string
                     lastUpdateTime:
-                      description: "When the condition was last determined. Only objects written by etcd-druid have it: Druid doesn't write a status that hasn't changed."
+                      description: "When the condition was last determined. Only etcd-druid sets it: Druid doesn't write an unchanged status."
                       format: date-time
                       type: string
                     message:
-                      description: The reason in a sentence, with what to do about it if something is needed.
+                      description: The reason in a sentence, and what to do, if anything.
                       maxLength: 32768
                       type: string
                     observedGeneration:
@@ -257,7 +257,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               crashLoop:
-                description: Set while etcd keeps ending soon after its start.
+                description: Set while etcd keeps exiting soon after it starts.
                 properties:
                   cause:
                     description: The kind of cause, if it is known.
@@ -276,11 +276,11 @@ spec:
                     maxLength: 128
                     type: string
                   lastCrashTime:
-                    description: When etcd has crashed last.
+                    description: When etcd last crashed.
                     format: date-time
                     type: string
                   message:
-                    description: How etcd has ended, with its last error.
+                    description: How etcd exited, with its last error.
                     maxLength: 2048
                     type: string
                 required:
@@ -323,9 +323,7 @@ spec:
                 maxLength: 64
                 type: string
               foreignVoters:
-                description: >-
-                  The voters of that cluster that are no members of this Etcd, as etcd has listed
-                  them last.
+                description: The cluster's voters that aren't members of this Etcd, as etcd last listed them.
                 items:
                   description: A voter of the cluster that belongs to another Etcd, or to none.
                   properties:
@@ -398,15 +396,18 @@ spec:
                   leader.
                 properties:
                   clusterID:
-                    description: "ID of the etcd cluster that it made, in hexadecimal: the members of the one before it aren't in it. With `FromLeader`, it is only set if this member had made the cluster that it rejoins."
+                    description: >-
+                      ID of the etcd cluster that the restore created, in hexadecimal. It doesn't
+                      include the previous cluster's members. With `FromLeader`, only set if this member
+                      created the cluster that it rejoins.
                     maxLength: 16
                     type: string
                   coveredUntil:
-                    description: When the last of them was taken. What was written later is lost.
+                    description: When the last restored snapshot was taken. Later writes are lost.
                     format: date-time
                     type: string
                   deltas:
-                    description: How many delta snapshots followed it.
+                    description: How many delta snapshots were applied.
                     format: int32
                     type: integer
                   endTime:
@@ -414,7 +415,7 @@ spec:
                     format: date-time
                     type: string
                   keys:
-                    description: Keys at that revision, as the restored etcd counts them.
+                    description: Keys at the restored revision, as the restored etcd counts them.
                     format: int64
                     type: integer
                   message:
@@ -422,7 +423,7 @@ spec:
                     maxLength: 4096
                     type: string
                   raisedTo:
-                    description: "The revision that the restored etcd began with, if it was raised: all before it is compacted, so that clients notice. Until this restore succeeds, and with `FromLeader`, it is that of the restore before."
+                    description: "The revision that the restored etcd began with, if it was raised: earlier revisions are compacted, so that clients notice. Until this restore succeeds, and with `FromLeader`, it is the previous restore's value."
                     format: int64
                     type: integer
                   reason:
@@ -430,13 +431,13 @@ spec:
                     maxLength: 1024
                     type: string
                   recoveryUID:
-                    description: UID of the task that has had it made to recover from the loss of the quorum.
+                    description: UID of the task that requested this restore to recover from quorum loss.
                     maxLength: 64
                     type: string
                   replacedClusterIDs:
                     description: >-
-                      IDs of the clusters that members had recorded when that cluster was made. It
-                      takes precedence over them.
+                      IDs of the clusters that members had recorded when the restored cluster was
+                      created. The restored cluster takes precedence over them.
                     items:
                       maxLength: 16
                       type: string
@@ -447,11 +448,13 @@ spec:
                     format: int64
                     type: integer
                   snapshot:
-                    description: The full snapshot that it began with.
+                    description: The full snapshot that the restore began with.
                     maxLength: 1024
                     type: string
                   snapshotSHA256:
-                    description: "SHA-256 of that snapshot's object: both that in its manifest and that of the bytes that were read."
+                    description: >-
+                      SHA-256 of the full snapshot's object. The snapshot manifest and the bytes that
+                      were read agree on it.
                     maxLength: 64
                     type: string
                   startTime:
@@ -476,7 +479,7 @@ spec:
                 - type
                 type: object
               lineage:
-                description: "`clusterID`, followed by the IDs of the clusters that restores, rewinds and recoveries have replaced by it."
+                description: "`clusterID`, followed by the IDs of the earlier clusters that it has replaced through restores, rewinds and recoveries."
                 items:
                   maxLength: 16
                   type: string
@@ -495,7 +498,7 @@ spec:
                 maxLength: 128
                 type: string
               observedSecretHash:
-                description: Hash of the stewards' Secret, as the pod has it.
+                description: Hash of the stewards' Secret, as mounted in the pod.
                 maxLength: 128
                 type: string
               observedStewardTLSHash:
@@ -509,7 +512,9 @@ spec:
                 maxLength: 128
                 type: string
               observedUsersHash:
-                description: Hash of what the member's database has for EtcdUsers. Absent if that is nothing.
+                description: >-
+                  Hash of what the member's database contains for EtcdUsers. Absent if there is
+                  nothing.
                 maxLength: 128
                 type: string
               otherAlarms:
@@ -530,8 +535,8 @@ spec:
                 type: boolean
               quotaExpectedAt:
                 description: >-
-                  About when the database reaches its quota if it keeps growing as it does. Unset
-                  if that isn't within a week.
+                  Estimate of when the database reaches its quota at the current rate of growth.
+                  Unset if that isn't within a week.
                 format: date-time
                 type: string
               raftAppliedIndex:
@@ -667,9 +672,7 @@ spec:
                         type: string
                     type: object
                   oldestFullTime:
-                    description: >-
-                      When the oldest full snapshot was taken that the last garbage collection has
-                      kept.
+                    description: Time of the oldest full snapshot that the last garbage collection kept.
                     format: date-time
                     type: string
                   secondaryChain:
@@ -759,7 +762,7 @@ spec:
               supersededLoginID:
                 description: >-
                   The ID of the previous login of `spec.etcd.authSecretRef` in the stewards'
-                  Secret, once the steward gets in without it. The etcd-controller then removes that
+                  Secret, once the steward can log in without it. The etcd-controller then removes that
                   login.
                 maxLength: 128
                 type: string

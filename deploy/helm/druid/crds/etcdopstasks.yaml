@@ -55,8 +55,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          One operation on an etcd cluster or its backups, done once. Removes itself some
-          time after it has ended.
+          A one-time operation on an etcd cluster or its backups. The task is deleted
+          some time after it has finished.
         properties:
           druidSchema:
             default: true
@@ -108,12 +108,12 @@ spec:
                           type: string
                           x-kubernetes-validations:
                           - message: >-
-                              a label's value must be of letters, digits, dashes, underscores and dots, and
-                              start and end with a letter or digit
+                              a label's value must consist of letters, digits, dashes, underscores and dots,
+                              and start and end with a letter or digit
                             rule: self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')
                         description: >-
-                          Labels of the nodes that the Job's pod may run on, for example of the one with
-                          the folder of a Local store.
+                          Labels of the nodes that the Job's pod may run on, for example the node that
+                          contains a Local store.
                         maxProperties: 64
                         type: object
                         x-kubernetes-validations:
@@ -140,8 +140,8 @@ spec:
                           type: string
                           x-kubernetes-validations:
                           - message: >-
-                              a label's value must be of letters, digits, dashes, underscores and dots, and
-                              start and end with a letter or digit
+                              a label's value must consist of letters, digits, dashes, underscores and dots,
+                              and start and end with a letter or digit
                             rule: self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')
                         description: Extra labels for the Job's pod, for example to pass network policies.
                         maxProperties: 64
@@ -220,7 +220,7 @@ spec:
                                 with a letter or digit
                               rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9._]+[a-zA-Z0-9]$')
                           endpointOverride:
-                            description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. For an identity of the pod, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
+                            description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. With workload identity, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
                             maxLength: 2048
                             type: string
                             x-kubernetes-validations:
@@ -232,7 +232,7 @@ spec:
                             description: "Ignored: the steward asks the store which objects are protected."
                             properties:
                               retentionType:
-                                description: "What has the retention period. Only `bucket`: the whole container, where its owner has set one."
+                                description: "What the retention period applies to. Only `bucket`: the whole container, if its owner set one."
                                 enum:
                                 - bucket
                                 type: string
@@ -242,7 +242,7 @@ spec:
                           prefix:
                             description: >-
                               Path in the container below which all snapshots are stored. Two clusters must
-                              not have the same one. Slashes at its start and end are ignored.
+                              not share it. Slashes at its start and end are ignored.
                             maxLength: 512
                             type: string
                             x-kubernetes-validations:
@@ -281,7 +281,7 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .prefix
-                          message: "set a prefix: backups of two clusters must not lie in the same place"
+                          message: "set a prefix: backups of two clusters must not share a location"
                           rule: "!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix != '')"
                         - fieldPath: .container
                           message: set the name of the bucket or container
@@ -307,7 +307,7 @@ spec:
                                 with a letter or digit
                               rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9._]+[a-zA-Z0-9]$')
                           endpointOverride:
-                            description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. For an identity of the pod, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
+                            description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. With workload identity, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
                             maxLength: 2048
                             type: string
                             x-kubernetes-validations:
@@ -319,7 +319,7 @@ spec:
                             description: "Ignored: the steward asks the store which objects are protected."
                             properties:
                               retentionType:
-                                description: "What has the retention period. Only `bucket`: the whole container, where its owner has set one."
+                                description: "What the retention period applies to. Only `bucket`: the whole container, if its owner set one."
                                 enum:
                                 - bucket
                                 type: string
@@ -329,7 +329,7 @@ spec:
                           prefix:
                             description: >-
                               Path in the container below which all snapshots are stored. Two clusters must
-                              not have the same one. Slashes at its start and end are ignored.
+                              not share it. Slashes at its start and end are ignored.
                             maxLength: 512
                             type: string
                             x-kubernetes-validations:
@@ -368,7 +368,7 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .prefix
-                          message: "set a prefix: backups of two clusters must not lie in the same place"
+                          message: "set a prefix: backups of two clusters must not share a location"
                           rule: "!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix != '')"
                         - fieldPath: .container
                           message: set the name of the bucket or container
@@ -478,7 +478,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: >-
-                        set etcdCompaction and etcdDefragmentation either in maintenanceType or beside
+                        set etcdCompaction and etcdDefragmentation either in maintenanceType or next to
                         it, not in both places
                       rule: "!has(self.maintenanceType) || (!has(self.etcdCompaction) && !has(self.etcdDefragmentation))"
                     - message: "nothing to do: set etcdCompaction or etcdDefragmentation to true"
@@ -488,7 +488,7 @@ spec:
                         self.maintenanceType.etcdCompaction) || (has(self.etcdDefragmentation) && self.etcdDefragmentation) ||
                         (has(self.maintenanceType) && has(self.maintenanceType.etcdDefragmentation) &&
                         self.maintenanceType.etcdDefragmentation)
-                    - message: "minReclaimable and minQuotaPercent are about defragmentation: set etcdDefragmentation to true"
+                    - message: "minReclaimable and minQuotaPercent apply only to defragmentation: set etcdDefragmentation to true"
                       rule: >-
                         (has(self.etcdDefragmentation) && self.etcdDefragmentation) ||
                         (has(self.maintenanceType) && has(self.maintenanceType.etcdDefragmentation) &&
@@ -498,7 +498,10 @@ spec:
                     description: Takes a snapshot now.
                     properties:
                       acceptFewerKeys:
-                        description: "Lets a full snapshot take the place of the backups before it, however few keys it has: the answer to the condition `BackupPlausible` with reason `KeysCollapsed` when the keys were meant to go. Not for `delta`."
+                        description: >-
+                          Lets a full snapshot replace the earlier backups, however few keys it contains.
+                          Use it when the condition `BackupPlausible` reports `KeysCollapsed` and the keys
+                          were deleted on purpose. Not for `delta`.
                         type: boolean
                       isFinal:
                         description: >-
@@ -533,7 +536,7 @@ spec:
                       message: "only a full snapshot can be final: set type to full, or remove isFinal"
                       rule: self.type != 'delta' || !has(self.isFinal) || !self.isFinal
                     - fieldPath: .acceptFewerKeys
-                      message: "only a full snapshot can take the place of what was before: set type to full, or remove acceptFewerKeys"
+                      message: "only a full snapshot can replace the earlier backups: set type to full, or remove acceptFewerKeys"
                       rule: self.type != 'delta' || !has(self.acceptFewerKeys) || !self.acceptFewerKeys
                   onDemandSnapshotCompaction:
                     description: Compacts the stored snapshots into one full snapshot now.
@@ -549,7 +552,7 @@ spec:
                         minimum: 1.0
                         type: integer
                       plan:
-                        description: "With `Backup`: a copy of the `plan` that an earlier task has offered. Ends without a change if the backups give another."
+                        description: "With `Backup`: a copy of the `plan` that an earlier task has offered. Ends without a change if the backups now result in a different plan."
                         properties:
                           dbSize:
                             description: Bytes of the database in the rehearsal.
@@ -572,7 +575,7 @@ spec:
                         - sha256
                         type: object
                       source:
-                        description: "Where the data comes from: `Backup` or `Survivor`. Choosing one is the consent to lose what it lacks."
+                        description: "Where the data comes from: `Backup` or `Survivor`. By choosing a source, you agree to lose the writes that it lacks."
                         enum:
                         - Backup
                         - Survivor
@@ -593,7 +596,7 @@ spec:
                     description: Writes keys from the backups into the running cluster.
                     properties:
                       at:
-                        description: "The state to take the keys from. Default, only for `objects`: that of each object just before its last deletion began."
+                        description: "The state to take the keys from. Optional only with `objects`: each object is then taken from just before its last deletion began."
                         properties:
                           revision:
                             description: The state after this revision.
@@ -615,7 +618,7 @@ spec:
                             description: >-
                               The timeline of the revision, the time or the newest state, as `druidctl
                               backups list` shows it. Needed only if several could be meant. Stewards before 0.6.0
-                              don't know it.
+                              ignore it.
                             maxLength: 64
                             minLength: 1
                             type: string
@@ -645,7 +648,7 @@ spec:
                             minLength: 1
                             type: string
                           revision:
-                            description: Its revision at the preview.
+                            description: The running cluster's revision at the preview.
                             format: int64
                             minimum: 1.0
                             type: integer
@@ -707,7 +710,7 @@ spec:
                     - message: set one of prefix, key and objects
                       rule: "[has(self.prefix), has(self.key), has(self.objects)].exists_one(set, set)"
                     - fieldPath: .at
-                      message: "say when the keys were right: set snapshot, revision or time"
+                      message: "choose the state to restore the keys from: set snapshot, revision or time"
                       rule: >-
                         has(self.objects) || has(self.at) && (has(self.at.snapshot) ||
                         has(self.at.revision) || has(self.at.time))
@@ -720,7 +723,7 @@ spec:
                       consent:
                         description: >-
                           A copy of `status.result.rewind.loss` of an earlier task. This task fails
-                          rather than give up anything else.
+                          rather than discard anything else.
                         properties:
                           afterRevision:
                             description: The last revision that is kept.
@@ -744,8 +747,8 @@ spec:
                             type: integer
                           plan:
                             description: >-
-                              What takes its place. A consent without it is for the plan that its own task
-                              rehearses.
+                              The snapshots to restore in its place. If unset, the consent applies to the
+                              plan that this task rehearses.
                             properties:
                               dbSize:
                                 description: Bytes of the database in the rehearsal.
@@ -800,7 +803,7 @@ spec:
                             description: >-
                               The timeline of the revision, the time or the newest state, as `druidctl
                               backups list` shows it. Needed only if several could be meant. Stewards before 0.6.0
-                              don't know it.
+                              ignore it.
                             maxLength: 64
                             minLength: 1
                             type: string
@@ -815,7 +818,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - fieldPath: .to
-                      message: "say where to go back to: set snapshot, revision or time"
+                      message: "choose the state to rewind to: set snapshot, revision or time"
                       rule: has(self.to.snapshot) || has(self.to.revision) || has(self.to.time)
                   verifyBackups:
                     description: >-
@@ -829,11 +832,11 @@ spec:
                     etcdCopyBackups, onDemandSnapshotCompaction, rewind, verifyBackups and restoreKeys
                   rule: "[has(self.onDemandSnapshot), has(self.onDemandMaintenance), has(self.quorumLossRecovery), has(self.etcdCopyBackups), has(self.onDemandSnapshotCompaction), has(self.rewind), has(self.verifyBackups), has(self.restoreKeys)].exists_one(set, set)"
               etcdName:
-                description: Name of the Etcd, in the same namespace. Only `etcdCopyBackups` does without.
+                description: Name of the Etcd, in the same namespace. Optional only for `etcdCopyBackups`.
                 maxLength: 253
                 type: string
               intentGeneration:
-                description: "Keeps the task from running again when a GitOps tool creates it again after its time to live: a task is rejected if its namespace has had one with the same name and `etcdName`, and at least this generation. Raise it to run the task once more. Failed and rejected tasks count too. The ConfigMap `druid-task-intents` remembers the last 1,500 such tasks of a namespace, and each Etcd its last 100. A task that both have forgotten runs again. Default: 1 for a task that gives up data, which is a recovery with a `source`, a rewind or a restore of keys with a `consent`, or a snapshot with `acceptFewerKeys`. Other tasks run each time."
+                description: "Keeps the task from running again when a GitOps tool creates it again after its time to live: a task is rejected if its namespace has had one with the same name and `etcdName`, and at least this generation. Raise it to run the task once more. Failed and rejected tasks count too. The ConfigMap `druid-task-intents` remembers the last 1,500 such tasks of a namespace, and each Etcd its last 100. A task that both have forgotten runs again. Default: 1 for a task that can discard data, which is a recovery with a `source`, a rewind or a restore of keys with a `consent`, or a snapshot with `acceptFewerKeys`. Other tasks run each time."
                 format: int64
                 minimum: 1.0
                 type: integer
@@ -854,7 +857,7 @@ spec:
             - config
             type: object
             x-kubernetes-validations:
-            - message: "a task can't be changed: delete it if it hasn't begun, and create a new one"
+            - message: "a task can't be changed: delete it if it hasn't started, and create a new one"
               rule: self == oldSelf
             - fieldPath: .etcdName
               message: "set etcdName: only etcdCopyBackups works without an Etcd"
@@ -868,7 +871,7 @@ spec:
                   description: One aspect of an object's state.
                   properties:
                     cause:
-                      description: What has been observed, for programs.
+                      description: The cause in machine-readable form.
                       properties:
                         container:
                           description: The container that fails.
@@ -879,18 +882,18 @@ spec:
                           maxLength: 128
                           type: string
                         members:
-                          description: The members that are affected.
+                          description: The affected members.
                           items:
                             maxLength: 253
                             type: string
                           maxItems: 256
                           type: array
                         storeReason:
-                          description: The reason for which a store has failed.
+                          description: Why a backup store failed.
                           maxLength: 128
                           type: string
                         type:
-                          description: The kind of cause, if the reason doesn't tell it.
+                          description: The kind of cause, if the reason is ambiguous.
                           enum:
                           - OutOfMemory
                           - PeersUnreachable
@@ -907,11 +910,11 @@ spec:
                       format: date-time
                       type: string
                     lastUpdateTime:
-                      description: "When the condition was last determined. Only objects written by etcd-druid have it: Druid doesn't write a status that hasn't changed."
+                      description: "When the condition was last determined. Only etcd-druid sets it: Druid doesn't write an unchanged status."
                       format: date-time
                       type: string
                     message:
-                      description: The reason in a sentence, with what to do about it if something is needed.
+                      description: The reason in a sentence, and what to do, if anything.
                       maxLength: 32768
                       type: string
                     observedGeneration:
@@ -966,7 +969,7 @@ spec:
                   description: An error of the last run.
                   properties:
                     cause:
-                      description: What has been observed, for programs.
+                      description: The cause in machine-readable form.
                       properties:
                         container:
                           description: The container that fails.
@@ -977,18 +980,18 @@ spec:
                           maxLength: 128
                           type: string
                         members:
-                          description: The members that are affected.
+                          description: The affected members.
                           items:
                             maxLength: 253
                             type: string
                           maxItems: 256
                           type: array
                         storeReason:
-                          description: The reason for which a store has failed.
+                          description: Why a backup store failed.
                           maxLength: 128
                           type: string
                         type:
-                          description: The kind of cause, if the reason doesn't tell it.
+                          description: The kind of cause, if the reason is ambiguous.
                           enum:
                           - OutOfMemory
                           - PeersUnreachable
@@ -1019,7 +1022,7 @@ spec:
                 description: What was last done for the task.
                 properties:
                   cause:
-                    description: What has been observed, for programs.
+                    description: The cause in machine-readable form.
                     properties:
                       container:
                         description: The container that fails.
@@ -1030,18 +1033,18 @@ spec:
                         maxLength: 128
                         type: string
                       members:
-                        description: The members that are affected.
+                        description: The affected members.
                         items:
                           maxLength: 253
                           type: string
                         maxItems: 256
                         type: array
                       storeReason:
-                        description: The reason for which a store has failed.
+                        description: Why a backup store failed.
                         maxLength: 128
                         type: string
                       type:
-                        description: The kind of cause, if the reason doesn't tell it.
+                        description: The kind of cause, if the reason is ambiguous.
                         enum:
                         - OutOfMemory
                         - PeersUnreachable
@@ -1091,7 +1094,9 @@ spec:
                 - type
                 type: object
               lastTransitionTime:
-                description: When `state` last changed; the time to live counts from the change to its last.
+                description: >-
+                  When `state` last changed; the time to live counts from the change to a final
+                  state.
                 format: date-time
                 type: string
               operationID:
@@ -1126,7 +1131,7 @@ spec:
                         description: Whether the final snapshot of the source is among them.
                         type: boolean
                       replaced:
-                        description: Those of the copied objects of which the target had other bytes.
+                        description: Copied objects that replaced an object with different content in the target.
                         format: int64
                         type: integer
                       size:
@@ -1256,8 +1261,8 @@ spec:
                         type: integer
                       knownRevisions:
                         description: >-
-                          What each source had when one was chosen. The task fails rather than give up
-                          later revisions.
+                          The last revision of each source when one was chosen. The task fails rather
+                          than discard later revisions.
                         items:
                           description: How far a source of a recovery was known to reach.
                           properties:
@@ -1311,7 +1316,7 @@ spec:
                               - sha256
                               type: object
                             revision:
-                              description: "The last revision that a recovery from it reaches. Unset if it isn't on offer: the message says why."
+                              description: "The last revision that a recovery from it reaches. Unset if the source can't be used: the message says why."
                               format: int64
                               type: integer
                             source:
@@ -1356,7 +1361,7 @@ spec:
                             type: integer
                         type: object
                       deleted:
-                        description: "With `exact`: keys that the prefix didn't have at the point, and that would be deleted, or were."
+                        description: "With `exact`: keys that didn't exist below the prefix at the restore point, and that would be deleted, or were."
                         properties:
                           count:
                             description: The number of keys.
@@ -1372,7 +1377,7 @@ spec:
                             type: integer
                         type: object
                       exact:
-                        description: True if the task has followed `exact`.
+                        description: True if the task has applied `exact`.
                         type: boolean
                       identical:
                         description: Keys that have the value of the backups already.
@@ -1390,8 +1395,8 @@ spec:
                         type: object
                       leased:
                         description: >-
-                          Keys that are left alone, because they had a lease at the point, or have one
-                          now. With `exact`, only those whose lease of then has ended, and that are missing.
+                          Keys that are left alone, because they had a lease at the restore point, or
+                          have one now. With `exact`, only missing keys whose lease from that time has expired.
                         properties:
                           count:
                             description: The number of keys.
@@ -1424,7 +1429,7 @@ spec:
                             minLength: 1
                             type: string
                           revision:
-                            description: Its revision at the preview.
+                            description: The running cluster's revision at the preview.
                             format: int64
                             minimum: 1.0
                             type: integer
@@ -1440,7 +1445,7 @@ spec:
                         - sourceRevision
                         type: object
                       problems:
-                        description: "With `objects`: those that can't come back as they were. `druidctl objects restore` names them with the cause."
+                        description: "With `objects`: objects that can't be restored as they were. `druidctl objects restore` names them with the cause."
                         properties:
                           count:
                             description: The number of keys.
@@ -1448,7 +1453,7 @@ spec:
                             type: integer
                         type: object
                       undoRevision:
-                        description: The revision of that snapshot.
+                        description: The revision of `undoSnapshot`.
                         format: int64
                         type: integer
                       undoSnapshot:
@@ -1481,7 +1486,7 @@ spec:
                         format: int64
                         type: integer
                       loss:
-                        description: What would be given up, or was.
+                        description: The writes that would be discarded, or were.
                         properties:
                           afterRevision:
                             description: The last revision that is kept.
@@ -1505,8 +1510,8 @@ spec:
                             type: integer
                           plan:
                             description: >-
-                              What takes its place. A consent without it is for the plan that its own task
-                              rehearses.
+                              The snapshots to restore in its place. If unset, the consent applies to the
+                              plan that this task rehearses.
                             properties:
                               dbSize:
                                 description: Bytes of the database in the rehearsal.
@@ -1537,12 +1542,12 @@ spec:
                         type: object
                       maxOutageSeconds:
                         description: >-
-                          The longest time for which the members are stopped. After it, they start on
-                          what they had.
+                          The longest time for which the members are stopped. After that, they restart
+                          with their previous data.
                         format: int64
                         type: integer
                       restoringMember:
-                        description: The member that restores the state, on trial and then for good.
+                        description: The member that restores the state, first in the rehearsal and then for real.
                         maxLength: 253
                         type: string
                       savingMembers:
@@ -1572,7 +1577,7 @@ spec:
                     description: Whether the backups restore.
                     properties:
                       cluster:
-                        description: What the cluster has.
+                        description: What the running cluster contains.
                         properties:
                           keys:
                             description: Number of keys.
@@ -1703,7 +1708,7 @@ spec:
         title: EtcdOpsTask
         type: object
         x-kubernetes-validations:
-        - message: "the name of a task with etcdCopyBackups must not be longer than 56 characters: the name of the Job is made of it"
+        - message: "the name of a task with etcdCopyBackups must not be longer than 56 characters: the Job's name is derived from it"
           optionalOldSelf: true
           rule: >-
             oldSelf.hasValue() || !has(self.spec.config.etcdCopyBackups) ||

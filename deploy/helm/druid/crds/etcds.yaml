@@ -157,15 +157,15 @@ spec:
                         day as 24h)
                       rule: self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')
                   enableProfiling:
-                    description: "Has etcd serve profiling data under `/debug/pprof/` at its client port. Default: false."
+                    description: "Makes etcd serve profiling data under `/debug/pprof/` at its client port. Default: false."
                     type: boolean
                   encryption:
                     description: "Encrypts snapshots with age before they leave the pod. Unset: they aren't encrypted."
                     properties:
                       secretRef:
                         description: >-
-                          Secret with files of `age-keygen`. The last entry by name encrypts, and all
-                          decrypt.
+                          Secret with key files from `age-keygen`. The last entry by name encrypts, and
+                          all decrypt.
                         properties:
                           name:
                             description: Name of the Secret.
@@ -293,7 +293,7 @@ spec:
                         self.matches('^
                         *([*]|([*]/[1-9][0-9]?|([0-5]?[0-9])(-([0-5]?[0-9]))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|([0-5]?[0-9])(-([0-5]?[0-9]))?(/[1-9][0-9]?)?))*)
                         +([*]|([*]/[1-9][0-9]?|(2[0-3]|[01]?[0-9])(-(2[0-3]|[01]?[0-9]))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(2[0-3]|[01]?[0-9])(-(2[0-3]|[01]?[0-9]))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(3[01]|[12][0-9]|0?[1-9])(-(3[01]|[12][0-9]|0?[1-9]))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(3[01]|[12][0-9]|0?[1-9])(-(3[01]|[12][0-9]|0?[1-9]))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec))(-(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec))(-(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat))(-(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat)))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat))(-(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat)))?(/[1-9][0-9]?)?))*) *$')
-                    - message: "never comes due, since the month has no such day: use day 28, or * for the month"
+                    - message: "never runs, since the month has no such day: use day 28, or * for the month"
                       rule: "!self.matches('^ *[^ ]+ +[^ ]+ +(30 +(0?2|(?i:feb))|(30[-,])?31 +(0?2|(?i:feb))|31 +(0?2|(?i:feb)|0?[469]|11|(?i:apr|jun|sep|nov))(,(0?2|(?i:feb)|0?[469]|11|(?i:apr|jun|sep|nov)))*) +[*] *$')"
                   garbageCollectionPeriod:
                     description: "How often old backups are deleted. Default: 1m. With less than 1s, they are never deleted."
@@ -358,10 +358,10 @@ spec:
                     minimum: 1.0
                     type: integer
                   proof:
-                    description: When a Job proves that the backups restore, and with which resources.
+                    description: Schedule and resources of the Job that test-restores the backups.
                     properties:
                       enabled:
-                        description: "With false, the backups are only proven on request. Default: true."
+                        description: "If false, test restores run only on request. Default: true."
                         type: boolean
                       resources:
                         description: "Resources of the Job, which runs an etcd. Default: requests of 100m CPU and 192Mi memory."
@@ -441,7 +441,7 @@ spec:
                             !isQuantity(string(limit)) || !isQuantity(string(request)) ||
                             !quantity(string(limit)).isLessThan(quantity(string(request)))))))
                       schedule:
-                        description: "When a task `verifyBackups` is created. Each Etcd has a fixed delay of up to an hour. Default: once a week, at the time in `status.defaultSchedules`, or else never."
+                        description: "When a `verifyBackups` task is created. Each Etcd has a fixed delay of up to an hour. Default: once a week, at the time in `status.defaultSchedules`, or else never."
                         maxLength: 128
                         type: string
                         x-kubernetes-validations:
@@ -452,7 +452,7 @@ spec:
                             self.matches('^
                             *([*]|([*]/[1-9][0-9]?|([0-5]?[0-9])(-([0-5]?[0-9]))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|([0-5]?[0-9])(-([0-5]?[0-9]))?(/[1-9][0-9]?)?))*)
                             +([*]|([*]/[1-9][0-9]?|(2[0-3]|[01]?[0-9])(-(2[0-3]|[01]?[0-9]))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(2[0-3]|[01]?[0-9])(-(2[0-3]|[01]?[0-9]))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(3[01]|[12][0-9]|0?[1-9])(-(3[01]|[12][0-9]|0?[1-9]))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(3[01]|[12][0-9]|0?[1-9])(-(3[01]|[12][0-9]|0?[1-9]))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec))(-(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec))(-(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat))(-(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat)))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat))(-(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat)))?(/[1-9][0-9]?)?))*) *$')
-                        - message: "never comes due, since the month has no such day: use day 28, or * for the month"
+                        - message: "never runs, since the month has no such day: use day 28, or * for the month"
                           rule: "!self.matches('^ *[^ ]+ +[^ ]+ +(30 +(0?2|(?i:feb))|(30[-,])?31 +(0?2|(?i:feb))|31 +(0?2|(?i:feb)|0?[469]|11|(?i:apr|jun|sep|nov))(,(0?2|(?i:feb)|0?[469]|11|(?i:apr|jun|sep|nov)))*) +[*] *$')"
                     type: object
                   resources:
@@ -582,7 +582,7 @@ spec:
                                 with a letter or digit
                               rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9._]+[a-zA-Z0-9]$')
                           endpointOverride:
-                            description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. For an identity of the pod, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
+                            description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. With workload identity, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
                             maxLength: 2048
                             type: string
                             x-kubernetes-validations:
@@ -594,7 +594,7 @@ spec:
                             description: "Ignored: the steward asks the store which objects are protected."
                             properties:
                               retentionType:
-                                description: "What has the retention period. Only `bucket`: the whole container, where its owner has set one."
+                                description: "What the retention period applies to. Only `bucket`: the whole container, if its owner set one."
                                 enum:
                                 - bucket
                                 type: string
@@ -604,7 +604,7 @@ spec:
                           prefix:
                             description: >-
                               Path in the container below which all snapshots are stored. Two clusters must
-                              not have the same one. Slashes at its start and end are ignored.
+                              not share it. Slashes at its start and end are ignored.
                             maxLength: 512
                             type: string
                             x-kubernetes-validations:
@@ -648,13 +648,13 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .prefix
-                          message: "set a prefix: backups of two clusters must not lie in the same place"
+                          message: "set a prefix: backups of two clusters must not share a location"
                           optionalOldSelf: true
                           rule: >-
                             oldSelf.hasValue() || (!has(self.provider) || self.provider == '' ||
                             (has(self.prefix) && self.prefix != ''))
                         - fieldPath: .prefix
-                          message: "set a prefix: backups of two clusters must not lie in the same place"
+                          message: "set a prefix: backups of two clusters must not share a location"
                           rule: >-
                             (!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix
                             != '')) || !(!has(oldSelf.provider) || oldSelf.provider == '' ||
@@ -844,7 +844,7 @@ spec:
                         type: integer
                     type: object
                   startEmptyIfDataLost:
-                    description: "Lets an only member start as an empty cluster if its data is gone and there is no backup. Default: false, it waits for a person. It also waits if its data is damaged, or if the store can't be read or lacks backups that it had."
+                    description: "Lets a single member start as an empty cluster if its data is gone and there is no backup. Default: false, it waits for you. It also waits if its data is damaged, or if the store can't be read or lacks backups that it had."
                     type: boolean
                   store:
                     description: Where backups are kept. Unset turns backups off.
@@ -861,7 +861,7 @@ spec:
                             with a letter or digit
                           rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9._]+[a-zA-Z0-9]$')
                       endpointOverride:
-                        description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. For an identity of the pod, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
+                        description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. With workload identity, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
                         maxLength: 2048
                         type: string
                         x-kubernetes-validations:
@@ -873,7 +873,7 @@ spec:
                         description: "Ignored: the steward asks the store which objects are protected."
                         properties:
                           retentionType:
-                            description: "What has the retention period. Only `bucket`: the whole container, where its owner has set one."
+                            description: "What the retention period applies to. Only `bucket`: the whole container, if its owner set one."
                             enum:
                             - bucket
                             type: string
@@ -883,7 +883,7 @@ spec:
                       prefix:
                         description: >-
                           Path in the container below which all snapshots are stored. Two clusters must
-                          not have the same one. Slashes at its start and end are ignored.
+                          not share it. Slashes at its start and end are ignored.
                         maxLength: 512
                         type: string
                         x-kubernetes-validations:
@@ -927,13 +927,13 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - fieldPath: .prefix
-                      message: "set a prefix: backups of two clusters must not lie in the same place"
+                      message: "set a prefix: backups of two clusters must not share a location"
                       optionalOldSelf: true
                       rule: >-
                         oldSelf.hasValue() || (!has(self.provider) || self.provider == '' ||
                         (has(self.prefix) && self.prefix != ''))
                     - fieldPath: .prefix
-                      message: "set a prefix: backups of two clusters must not lie in the same place"
+                      message: "set a prefix: backups of two clusters must not share a location"
                       rule: >-
                         (!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix
                         != '')) || !(!has(oldSelf.provider) || oldSelf.provider == '' ||
@@ -976,7 +976,7 @@ spec:
                         !has(oldSelf.provider) || !(oldSelf.provider in ['Local', 'local', 'Swift', 'swift',
                         'openstack']))
                   tls:
-                    description: Certificates of the steward's ports. Unset lets Druid make them.
+                    description: Certificates of the steward's ports. If unset, Druid issues them.
                     properties:
                       allowedClientNames:
                         description: "The clients with a certificate of this CA that may call the stewards, by common name, DNS name or URI. Default: all, which the restricted profile refuses."
@@ -1053,7 +1053,7 @@ spec:
                     - tlsCASecretRef
                     type: object
                   volumeMounts:
-                    description: Where the steward and those Jobs have volumes of `spec.volumes`.
+                    description: Where the steward and the backup Jobs mount `spec.volumes`.
                     items:
                       properties:
                         mountPath:
@@ -1084,7 +1084,7 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .garbageCollectionPeriod
-                  message: "must be longer than deltaSnapshotPeriod: raise the one or lower the other"
+                  message: "must be longer than deltaSnapshotPeriod: raise this field or lower that one"
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (!has(self.garbageCollectionPeriod) ||
@@ -1092,7 +1092,7 @@ spec:
                     self.deltaSnapshotPeriod].exists(period, !period.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')) ||
                     duration(self.garbageCollectionPeriod) > duration(self.deltaSnapshotPeriod))
                 - fieldPath: .garbageCollectionPeriod
-                  message: "must be longer than deltaSnapshotPeriod: raise the one or lower the other"
+                  message: "must be longer than deltaSnapshotPeriod: raise this field or lower that one"
                   rule: >-
                     (!has(self.garbageCollectionPeriod) || !has(self.deltaSnapshotPeriod) ||
                     [self.garbageCollectionPeriod, self.deltaSnapshotPeriod].exists(period,
@@ -1118,14 +1118,14 @@ spec:
                     'LimitBased') || !has(oldSelf.maxBackupsLimitBasedGC) ||
                     oldSelf.maxBackupsLimitBasedGC > 0)
                 - fieldPath: .secondary
-                  message: "set store.provider and secondary.store.provider: the one is copied to the other"
+                  message: "set store.provider and secondary.store.provider: backups are copied from the first to the second"
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (!has(self.secondary) || (has(self.store) &&
                     has(self.store.provider) && self.store.provider != '' && has(self.secondary.store.provider)
                     && self.secondary.store.provider != ''))
                 - fieldPath: .secondary
-                  message: "set store.provider and secondary.store.provider: the one is copied to the other"
+                  message: "set store.provider and secondary.store.provider: backups are copied from the first to the second"
                   rule: >-
                     (!has(self.secondary) || (has(self.store) && has(self.store.provider) &&
                     self.store.provider != '' && has(self.secondary.store.provider) &&
@@ -1133,7 +1133,7 @@ spec:
                     has(oldSelf.store.provider) && oldSelf.store.provider != '' &&
                     has(oldSelf.secondary.store.provider) && oldSelf.secondary.store.provider != ''))
                 - fieldPath: .secondary.store
-                  message: "must be another place than store: set another container, prefix or endpointOverride"
+                  message: "must differ from store: set another container, prefix or endpointOverride"
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (!has(self.secondary) || !has(self.store) ||
@@ -1146,7 +1146,7 @@ spec:
                     has(self.secondary.store.endpointOverride) || (has(self.store.endpointOverride) &&
                     self.store.endpointOverride != self.secondary.store.endpointOverride))
                 - fieldPath: .secondary.store
-                  message: "must be another place than store: set another container, prefix or endpointOverride"
+                  message: "must differ from store: set another container, prefix or endpointOverride"
                   rule: >-
                     (!has(self.secondary) || !has(self.store) || has(self.store.provider) !=
                     has(self.secondary.store.provider) || (has(self.store.provider) && self.store.provider
@@ -1283,7 +1283,7 @@ spec:
                             minItems: 1
                             type: array
                             x-kubernetes-validations:
-                            - message: the name of each member must be there only once
+                            - message: member names must be unique
                               rule: self.all(m, self.exists_one(n, n.name == m.name))
                           overrideDefaultURL:
                             description: "The members that are listed advertise only these URLs. Default: false, they advertise their own address too."
@@ -1332,7 +1332,7 @@ spec:
                             minItems: 1
                             type: array
                             x-kubernetes-validations:
-                            - message: the name of each member must be there only once
+                            - message: member names must be unique
                               rule: self.all(m, self.exists_one(n, n.name == m.name))
                           overrideDefaultURL:
                             description: "The members that are listed advertise only these URLs. Default: false, they advertise their own address too."
@@ -1405,8 +1405,8 @@ spec:
                               type: string
                               x-kubernetes-validations:
                               - message: >-
-                                  must be of lower-case letters, digits, dashes and dots, and start and end with
-                                  a letter or digit
+                                  must consist of lower-case letters, digits, dashes and dots, and start and end
+                                  with a letter or digit
                                 rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                             peerUrls:
                               description: Its peer URLs, each with a port and without a path.
@@ -1433,7 +1433,7 @@ spec:
                         minItems: 1
                         type: array
                         x-kubernetes-validations:
-                        - message: the name of each member must be there only once
+                        - message: member names must be unique
                           rule: self.all(m, self.exists_one(n, n.name == m.name))
                     required:
                     - clientEndpoints
@@ -1478,10 +1478,10 @@ spec:
                           type: string
                           x-kubernetes-validations:
                           - message: >-
-                              a label's value must be of letters, digits, dashes, underscores and dots, and
-                              start and end with a letter or digit
+                              a label's value must consist of letters, digits, dashes, underscores and dots,
+                              and start and end with a letter or digit
                             rule: self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')
-                        description: Labels of the Service. Druid's own win over them.
+                        description: Labels of the Service. Druid's own take precedence.
                         maxProperties: 64
                         type: object
                         x-kubernetes-validations:
@@ -1583,8 +1583,8 @@ spec:
                         type: object
                       managed:
                         description: >-
-                          Druid makes the certificates, and renews them. Clients find theirs in the
-                          Secret `<etcd>-client-tls`.
+                          Druid issues and renews the certificates. Clients find theirs in the Secret
+                          `<etcd>-client-tls`.
                         type: object
                       serverTLSSecretRef:
                         description: Secret with the server's certificate (keys `tls.crt` and `tls.key`).
@@ -1638,12 +1638,12 @@ spec:
                             '')
                     type: object
                     x-kubernetes-validations:
-                    - message: "set managed: {} to have Druid make the certificates, name an issuer of cert-manager in issuerRef, or name the Secrets with yours in tlsCASecretRef and serverTLSSecretRef"
+                    - message: "set managed: {} to let Druid issue the certificates, name an issuer of cert-manager in issuerRef, or name your own Secrets in tlsCASecretRef and serverTLSSecretRef"
                       optionalOldSelf: true
                       rule: >-
                         oldSelf.hasValue() || (has(self.managed) || has(self.issuerRef) ||
                         (has(self.tlsCASecretRef) && has(self.serverTLSSecretRef)))
-                    - message: "set managed: {} to have Druid make the certificates, name an issuer of cert-manager in issuerRef, or name the Secrets with yours in tlsCASecretRef and serverTLSSecretRef"
+                    - message: "set managed: {} to let Druid issue the certificates, name an issuer of cert-manager in issuerRef, or name your own Secrets in tlsCASecretRef and serverTLSSecretRef"
                       rule: >-
                         (has(self.managed) || has(self.issuerRef) || (has(self.tlsCASecretRef) &&
                         has(self.serverTLSSecretRef))) || !(has(oldSelf.managed) || has(oldSelf.issuerRef) ||
@@ -1696,7 +1696,7 @@ spec:
                         self.matches('^
                         *([*]|([*]/[1-9][0-9]?|([0-5]?[0-9])(-([0-5]?[0-9]))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|([0-5]?[0-9])(-([0-5]?[0-9]))?(/[1-9][0-9]?)?))*)
                         +([*]|([*]/[1-9][0-9]?|(2[0-3]|[01]?[0-9])(-(2[0-3]|[01]?[0-9]))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(2[0-3]|[01]?[0-9])(-(2[0-3]|[01]?[0-9]))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(3[01]|[12][0-9]|0?[1-9])(-(3[01]|[12][0-9]|0?[1-9]))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(3[01]|[12][0-9]|0?[1-9])(-(3[01]|[12][0-9]|0?[1-9]))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec))(-(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec))(-(1[0-2]|0?[1-9]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)))?(/[1-9][0-9]?)?))*) +([*]|([*]/[1-9][0-9]?|(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat))(-(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat)))?(/[1-9][0-9]?)?)(,([*]/[1-9][0-9]?|(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat))(-(0?[0-7]|(?i:sun|mon|tue|wed|thu|fri|sat)))?(/[1-9][0-9]?)?))*) *$')
-                    - message: "never comes due, since the month has no such day: use day 28, or * for the month"
+                    - message: "never runs, since the month has no such day: use day 28, or * for the month"
                       rule: "!self.matches('^ *[^ ]+ +[^ ]+ +(30 +(0?2|(?i:feb))|(30[-,])?31 +(0?2|(?i:feb))|31 +(0?2|(?i:feb)|0?[469]|11|(?i:apr|jun|sep|nov))(,(0?2|(?i:feb)|0?[469]|11|(?i:apr|jun|sep|nov)))*) +[*] *$')"
                   defragmentationThreshold:
                     anyOf:
@@ -1842,7 +1842,7 @@ spec:
                         'listen-peer-urls', 'name', 'strict-reconfig-check', 'unsafe-no-fsync',
                         'wal-dir']))
                   heartbeatDuration:
-                    description: "How often a member renews its Lease, which says for how long each heartbeat holds: four times as long, from 15m on an hour, and never less than a quarter longer than until the next one. A member that dies is known to be dead only then. Default: 10s."
+                    description: "How often a member renews its Lease. The Lease is valid for four times as long, but at most for an hour or 1.25 periods, whichever is longer. A member that dies counts as dead only when its Lease expires. Default: 10s."
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -1905,7 +1905,7 @@ spec:
                         - name
                         type: object
                       managed:
-                        description: Druid makes the certificates, and renews them.
+                        description: Druid issues and renews the certificates.
                         type: object
                       serverTLSSecretRef:
                         description: >-
@@ -1964,12 +1964,12 @@ spec:
                             '')
                     type: object
                     x-kubernetes-validations:
-                    - message: "set managed: {} to have Druid make the certificates, name an issuer of cert-manager in issuerRef, or name the Secrets with yours in tlsCASecretRef and serverTLSSecretRef"
+                    - message: "set managed: {} to let Druid issue the certificates, name an issuer of cert-manager in issuerRef, or name your own Secrets in tlsCASecretRef and serverTLSSecretRef"
                       optionalOldSelf: true
                       rule: >-
                         oldSelf.hasValue() || (has(self.managed) || has(self.issuerRef) ||
                         (has(self.tlsCASecretRef) && has(self.serverTLSSecretRef)))
-                    - message: "set managed: {} to have Druid make the certificates, name an issuer of cert-manager in issuerRef, or name the Secrets with yours in tlsCASecretRef and serverTLSSecretRef"
+                    - message: "set managed: {} to let Druid issue the certificates, name an issuer of cert-manager in issuerRef, or name your own Secrets in tlsCASecretRef and serverTLSSecretRef"
                       rule: >-
                         (has(self.managed) || has(self.issuerRef) || (has(self.tlsCASecretRef) &&
                         has(self.serverTLSSecretRef))) || !(has(oldSelf.managed) || has(oldSelf.issuerRef) ||
@@ -2084,7 +2084,7 @@ spec:
                     minimum: 0.0
                     type: integer
                   volumeMounts:
-                    description: Where etcd's container has volumes of `spec.volumes`.
+                    description: Where etcd's container mounts `spec.volumes`.
                     items:
                       properties:
                         mountPath:
@@ -2181,14 +2181,14 @@ spec:
                   message: "must all start with https:// if clientUrlTls is set, and with http:// if it isn't: both clusters must use TLS for clients, or neither"
                   rule: "(!has(self.bootstrapWithExistingCluster) || self.bootstrapWithExistingCluster.clientEndpoints.all(u, u.startsWith(has(self.clientUrlTls) ? 'https://' : 'http://'))) || !(!has(oldSelf.bootstrapWithExistingCluster) || oldSelf.bootstrapWithExistingCluster.clientEndpoints.all(u, u.startsWith(has(oldSelf.clientUrlTls) ? 'https://' : 'http://')))"
                 - fieldPath: .bootstrapWithExistingCluster
-                  message: "needs certificates of the CA of the existing cluster: name their Secrets in clientUrlTls and peerUrlTls, instead of managed"
+                  message: "needs certificates from the CA of the existing cluster: name their Secrets in clientUrlTls and peerUrlTls, instead of managed"
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (!has(self.bootstrapWithExistingCluster) ||
                     !((has(self.clientUrlTls) && has(self.clientUrlTls.managed)) || (has(self.peerUrlTls) &&
                     has(self.peerUrlTls.managed))))
                 - fieldPath: .bootstrapWithExistingCluster
-                  message: "needs certificates of the CA of the existing cluster: name their Secrets in clientUrlTls and peerUrlTls, instead of managed"
+                  message: "needs certificates from the CA of the existing cluster: name their Secrets in clientUrlTls and peerUrlTls, instead of managed"
                   rule: >-
                     (!has(self.bootstrapWithExistingCluster) || !((has(self.clientUrlTls) &&
                     has(self.clientUrlTls.managed)) || (has(self.peerUrlTls) &&
@@ -2196,26 +2196,26 @@ spec:
                     !((has(oldSelf.clientUrlTls) && has(oldSelf.clientUrlTls.managed)) || (has(oldSelf.peerUrlTls) &&
                     has(oldSelf.peerUrlTls.managed))))
                 - fieldPath: .clientService.type
-                  message: "would open etcd to the outside without TLS: also set clientUrlTls, for example to {managed: {}}"
+                  message: "would expose etcd outside of Kubernetes without TLS: also set clientUrlTls, for example to {managed: {}}"
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (has(self.clientUrlTls) || !has(self.clientService) ||
                     !has(self.clientService.type) || self.clientService.type == 'ClusterIP')
                 - fieldPath: .clientService.type
-                  message: "would open etcd to the outside without TLS: also set clientUrlTls, for example to {managed: {}}"
+                  message: "would expose etcd outside of Kubernetes without TLS: also set clientUrlTls, for example to {managed: {}}"
                   rule: >-
                     (has(self.clientUrlTls) || !has(self.clientService) ||
                     !has(self.clientService.type) || self.clientService.type == 'ClusterIP') || !(has(oldSelf.clientUrlTls)
                     || !has(oldSelf.clientService) || !has(oldSelf.clientService.type) ||
                     oldSelf.clientService.type == 'ClusterIP')
                 - fieldPath: .authentication
-                  message: "needs TLS between the members, since etcd checks no user at their port: also set peerUrlTls, for example to {managed: {}}"
+                  message: "needs TLS between the members, since etcd doesn't authenticate users on the peer port: also set peerUrlTls, for example to {managed: {}}"
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (has(self.peerUrlTls) || !has(self.authentication) ||
                     !self.authentication)
                 - fieldPath: .authentication
-                  message: "needs TLS between the members, since etcd checks no user at their port: also set peerUrlTls, for example to {managed: {}}"
+                  message: "needs TLS between the members, since etcd doesn't authenticate users on the peer port: also set peerUrlTls, for example to {managed: {}}"
                   rule: >-
                     (has(self.peerUrlTls) || !has(self.authentication) || !self.authentication) ||
                     !(has(oldSelf.peerUrlTls) || !has(oldSelf.authentication) ||
@@ -2255,7 +2255,7 @@ spec:
                   annotations:
                     additionalProperties:
                       type: string
-                    description: Annotations of the Jobs and their pods. They win over `spec.annotations`.
+                    description: Annotations of the Jobs and their pods. They override `spec.annotations`.
                     maxProperties: 256
                     type: object
                     x-kubernetes-validations:
@@ -2275,12 +2275,12 @@ spec:
                       type: string
                       x-kubernetes-validations:
                       - message: >-
-                          a label's value must be of letters, digits, dashes, underscores and dots, and
-                          start and end with a letter or digit
+                          a label's value must consist of letters, digits, dashes, underscores and dots,
+                          and start and end with a letter or digit
                         rule: self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')
                     description: >-
-                      Labels of the Jobs and their pods. They win over `spec.labels`, and Druid's own
-                      win over them.
+                      Labels of the Jobs and their pods. They override `spec.labels`. Druid's own
+                      take precedence.
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
@@ -2301,10 +2301,10 @@ spec:
                   type: string
                   x-kubernetes-validations:
                   - message: >-
-                      a label's value must be of letters, digits, dashes, underscores and dots, and
-                      start and end with a letter or digit
+                      a label's value must consist of letters, digits, dashes, underscores and dots,
+                      and start and end with a letter or digit
                     rule: self.matches('^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$')
-                description: Labels of the pods. Druid's own labels win over them.
+                description: Labels of the pods. Druid's own take precedence.
                 maxProperties: 64
                 type: object
                 x-kubernetes-validations:
@@ -2319,7 +2319,7 @@ spec:
                     name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))) || !(oldSelf.all(name,
                     name.matches('^([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
               maintenance:
-                description: When changes may be made that nobody has asked for.
+                description: When Druid may make changes on its own.
                 properties:
                   replaceLostVolumesAfter:
                     description: "If the volume of a member is lost for so long, its PersistentVolumeClaim is deleted, and the member gets a new volume, while the other members have a quorum. A volume counts as lost if it doesn't exist any more, or if no node exists that can mount it. Default: never."
@@ -2334,9 +2334,9 @@ spec:
                       rule: "!self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$') || duration(self) >= duration('1s')"
                   timeWindow:
                     description: >-
-                      Each day, pods may be replaced in this time because Druid itself was updated.
+                      The daily window in which pods may be replaced after an update of Druid.
                       Without it, they are replaced with the next change of the spec, or on request. The
-                      defragmentations of `status.defaultSchedules` begin in this time too.
+                      defragmentations of `status.defaultSchedules` also begin in this window.
                     properties:
                       begin:
                         description: Hours, minutes, seconds and the time zone UTC, like `220000+0000`.
@@ -2371,14 +2371,14 @@ spec:
                 type: string
                 x-kubernetes-validations:
                 - message: >-
-                    must be of lower-case letters, digits and dashes, and not start or end with a
-                    dash
+                    must consist of lower-case letters, digits and dashes, and not start or end
+                    with a dash
                   rule: self == '' || self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
               networkPolicy:
                 description: "Who may connect to etcd's ports without TLS. Default: only pods in the Etcd's namespace, unless the cluster existed before Druid 0.6.0, or was taken over or joined. Those stay open until this field is set."
                 properties:
                   enabled:
-                    description: "Set it to false if policies of your own guard the members. Default: true."
+                    description: "Set it to false if your own policies protect the members. Default: true."
                     type: boolean
                   from:
                     description: >-
@@ -2485,8 +2485,8 @@ spec:
                     properties:
                       secretRef:
                         description: >-
-                          Secret with files of `age-keygen`. The last entry by name encrypts, and all
-                          decrypt.
+                          Secret with key files from `age-keygen`. The last entry by name encrypts, and
+                          all decrypt.
                         properties:
                           name:
                             description: Name of the Secret.
@@ -2545,7 +2545,7 @@ spec:
                         description: >-
                           The timeline of the revision, the time or the newest state, as `druidctl
                           backups list` shows it. Needed only if several could be meant. Stewards before 0.6.0
-                          don't know it.
+                          ignore it.
                         maxLength: 64
                         minLength: 1
                         type: string
@@ -2619,7 +2619,7 @@ spec:
                             with a letter or digit
                           rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9._]+[a-zA-Z0-9]$')
                       endpointOverride:
-                        description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. For an identity of the pod, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
+                        description: "URL of the store's API in place of the provider's own, for example of an S3-compatible server. With workload identity, it also names the account in Azure, or the region of AWS: `https://s3.eu-west-1.amazonaws.com`."
                         maxLength: 2048
                         type: string
                         x-kubernetes-validations:
@@ -2631,7 +2631,7 @@ spec:
                         description: "Ignored: the steward asks the store which objects are protected."
                         properties:
                           retentionType:
-                            description: "What has the retention period. Only `bucket`: the whole container, where its owner has set one."
+                            description: "What the retention period applies to. Only `bucket`: the whole container, if its owner set one."
                             enum:
                             - bucket
                             type: string
@@ -2641,7 +2641,7 @@ spec:
                       prefix:
                         description: >-
                           Path in the container below which all snapshots are stored. Two clusters must
-                          not have the same one. Slashes at its start and end are ignored.
+                          not share it. Slashes at its start and end are ignored.
                         maxLength: 512
                         type: string
                         x-kubernetes-validations:
@@ -2685,13 +2685,13 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - fieldPath: .prefix
-                      message: "set a prefix: backups of two clusters must not lie in the same place"
+                      message: "set a prefix: backups of two clusters must not share a location"
                       optionalOldSelf: true
                       rule: >-
                         oldSelf.hasValue() || (!has(self.provider) || self.provider == '' ||
                         (has(self.prefix) && self.prefix != ''))
                     - fieldPath: .prefix
-                      message: "set a prefix: backups of two clusters must not lie in the same place"
+                      message: "set a prefix: backups of two clusters must not share a location"
                       rule: >-
                         (!has(self.provider) || self.provider == '' || (has(self.prefix) && self.prefix
                         != '')) || !(!has(oldSelf.provider) || oldSelf.provider == '' ||
@@ -2738,11 +2738,11 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .store.provider
-                  message: set the provider of the store that has the backups
+                  message: set the provider of the store that contains the backups
                   optionalOldSelf: true
                   rule: oldSelf.hasValue() || (has(self.store.provider) && self.store.provider != '')
                 - fieldPath: .store.provider
-                  message: set the provider of the store that has the backups
+                  message: set the provider of the store that contains the backups
                   rule: >-
                     (has(self.store.provider) && self.store.provider != '') ||
                     !(has(oldSelf.store.provider) && oldSelf.store.provider != '')
@@ -3344,8 +3344,8 @@ spec:
                 type: string
                 x-kubernetes-validations:
                 - message: >-
-                    must be of lower-case letters, digits and dashes, and not start or end with a
-                    dash
+                    must consist of lower-case letters, digits and dashes, and not start or end
+                    with a dash
                   rule: self == '' || self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
               volumes:
                 description: >-
@@ -4192,13 +4192,13 @@ spec:
             type: object
             x-kubernetes-validations:
             - fieldPath: .memberNamePrefix
-              message: "can't be set, changed or removed later, since members keep their names: create a new Etcd instead"
+              message: "can't be set, changed or removed later, since members can't be renamed: create a new Etcd instead"
               rule: "(has(self.memberNamePrefix) ? self.memberNamePrefix : '') == (has(oldSelf.memberNamePrefix) ? oldSelf.memberNamePrefix : '')"
             - fieldPath: .volumeClaimTemplate
-              message: "can't be set, changed or removed later, since volumes are found by it: create a new Etcd instead"
+              message: "can't be set, changed or removed later, since the volumes' names depend on it: create a new Etcd instead"
               rule: "(has(self.volumeClaimTemplate) ? self.volumeClaimTemplate : '') == (has(oldSelf.volumeClaimTemplate) ? oldSelf.volumeClaimTemplate : '')"
             - fieldPath: .etcd.serverPort
-              message: "can't be changed, since the data of each member has the addresses of the others: create a new Etcd with this port, and restore a backup there"
+              message: "can't be changed, since the data of each member contains the addresses of the others: create a new Etcd with this port, and restore a backup there"
               rule: "(has(self.etcd.serverPort) ? self.etcd.serverPort : 2380) == (has(oldSelf.etcd.serverPort) ? oldSelf.etcd.serverPort : 2380)"
             - fieldPath: .etcd.authentication
               message: "can't be removed while it is true: set it to false to switch authentication off"
@@ -4228,13 +4228,13 @@ spec:
                 !isQuantity(string(oldSelf.etcd.quota)) || !isQuantity(string(oldSelf.storageCapacity)) ||
                 !quantity(string(oldSelf.storageCapacity)).isLessThan(quantity(string(oldSelf.etcd.quota))))
             - fieldPath: .replicas
-              message: "must be 0 (hibernated) or an odd number up to 9: one member more than an odd number makes a cluster slower and survives no more failures"
+              message: "must be 0 (hibernated) or an odd number up to 9: an even number makes a cluster slower and survives no more failures"
               optionalOldSelf: true
               rule: >-
                 oldSelf.hasValue() || self.replicas <= 0 || (self.replicas < 10 &&
                 self.replicas % 2 == 1) || has(self.externallyManagedMemberAddresses)
             - fieldPath: .replicas
-              message: "must be 0 (hibernated) or an odd number up to 9: one member more than an odd number makes a cluster slower and survives no more failures"
+              message: "must be 0 (hibernated) or an odd number up to 9: an even number makes a cluster slower and survives no more failures"
               rule: >-
                 self.replicas == oldSelf.replicas || self.replicas <= 0 || (self.replicas < 10
                 && self.replicas % 2 == 1) || has(self.externallyManagedMemberAddresses)
@@ -4447,8 +4447,8 @@ spec:
                     type: string
                   verdict:
                     description: >-
-                      That of the last proof. `Damaged`, `Mismatch` and `Refused` stay until a proof
-                      refutes them.
+                      Verdict of the last proof. `Damaged`, `Mismatch` and `Refused` stay until a
+                      proof refutes them.
                     enum:
                     - Proven
                     - NotCompared
@@ -4464,7 +4464,7 @@ spec:
                 type: object
               backupSecrets:
                 description: >-
-                  What the Secrets of `spec.backup` have now. The conditions on backups compare
+                  What the Secrets of `spec.backup` contain. The conditions on backups compare
                   the newest chain with it.
                 properties:
                   address:
@@ -4560,8 +4560,8 @@ spec:
                           type: string
                           x-kubernetes-validations:
                           - message: >-
-                              must be of lower-case letters, digits, dashes and dots, and start and end with
-                              a letter or digit
+                              must consist of lower-case letters, digits, dashes and dots, and start and end
+                              with a letter or digit
                             rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                         peerUrls:
                           description: Its peer URLs, each with a port and without a path.
@@ -4588,9 +4588,7 @@ spec:
                     type: array
                 type: object
               certificatesExpireAt:
-                description: >-
-                  When the first of the certificates that `TLSReady` is about expires, or has
-                  expired.
+                description: The earliest expiry of the certificates that `TLSReady` covers.
                 format: date-time
                 type: string
               clusterID:
@@ -4605,7 +4603,7 @@ spec:
                   description: One aspect of an object's state.
                   properties:
                     cause:
-                      description: What has been observed, for programs.
+                      description: The cause in machine-readable form.
                       properties:
                         container:
                           description: The container that fails.
@@ -4616,18 +4614,18 @@ spec:
                           maxLength: 128
                           type: string
                         members:
-                          description: The members that are affected.
+                          description: The affected members.
                           items:
                             maxLength: 253
                             type: string
                           maxItems: 256
                           type: array
                         storeReason:
-                          description: The reason for which a store has failed.
+                          description: Why a backup store failed.
                           maxLength: 128
                           type: string
                         type:
-                          description: The kind of cause, if the reason doesn't tell it.
+                          description: The kind of cause, if the reason is ambiguous.
                           enum:
                           - OutOfMemory
                           - PeersUnreachable
@@ -4644,11 +4642,11 @@ spec:
                       format: date-time
                       type: string
                     lastUpdateTime:
-                      description: "When the condition was last determined. Only objects written by etcd-druid have it: Druid doesn't write a status that hasn't changed."
+                      description: "When the condition was last determined. Only etcd-druid sets it: Druid doesn't write an unchanged status."
                       format: date-time
                       type: string
                     message:
-                      description: The reason in a sentence, with what to do about it if something is needed.
+                      description: The reason in a sentence, and what to do, if anything.
                       maxLength: 32768
                       type: string
                     observedGeneration:
@@ -4742,7 +4740,7 @@ spec:
                     maxLength: 4096
                     type: string
                   missed:
-                    description: Which scheduled time after `lastScheduleTime` has got no task, and why.
+                    description: Which scheduled time after `lastScheduleTime` was missed, and why.
                     maxLength: 1024
                     type: string
                   reason:
@@ -4805,7 +4803,7 @@ spec:
               knownRevisions:
                 description: >-
                   What the last `quorumLossRecovery` without a source has found. The next
-                  recovery gives up no later revisions.
+                  recovery discards no later revisions.
                 items:
                   description: How far a source of a recovery was known to reach.
                   properties:
@@ -4856,7 +4854,7 @@ spec:
                   description: An error of the last run.
                   properties:
                     cause:
-                      description: What has been observed, for programs.
+                      description: The cause in machine-readable form.
                       properties:
                         container:
                           description: The container that fails.
@@ -4867,18 +4865,18 @@ spec:
                           maxLength: 128
                           type: string
                         members:
-                          description: The members that are affected.
+                          description: The affected members.
                           items:
                             maxLength: 253
                             type: string
                           maxItems: 256
                           type: array
                         storeReason:
-                          description: The reason for which a store has failed.
+                          description: Why a backup store failed.
                           maxLength: 128
                           type: string
                         type:
-                          description: The kind of cause, if the reason doesn't tell it.
+                          description: The kind of cause, if the reason is ambiguous.
                           enum:
                           - OutOfMemory
                           - PeersUnreachable
@@ -4909,7 +4907,7 @@ spec:
                 description: What was last done to the Etcd.
                 properties:
                   cause:
-                    description: What has been observed, for programs.
+                    description: The cause in machine-readable form.
                     properties:
                       container:
                         description: The container that fails.
@@ -4920,18 +4918,18 @@ spec:
                         maxLength: 128
                         type: string
                       members:
-                        description: The members that are affected.
+                        description: The affected members.
                         items:
                           maxLength: 253
                           type: string
                         maxItems: 256
                         type: array
                       storeReason:
-                        description: The reason for which a store has failed.
+                        description: Why a backup store failed.
                         maxLength: 128
                         type: string
                       type:
-                        description: The kind of cause, if the reason doesn't tell it.
+                        description: The kind of cause, if the reason is ambiguous.
                         enum:
                         - OutOfMemory
                         - PeersUnreachable
@@ -4981,7 +4979,7 @@ spec:
                 - type
                 type: object
               localStoreNode:
-                description: "With a Local store: the node whose folder has the newest backups. Jobs run there while no member does."
+                description: "With a Local store: the node that holds the newest backups. Jobs run there while no member is running."
                 maxLength: 253
                 type: string
               memberRefs:
@@ -5148,7 +5146,7 @@ spec:
               openPorts:
                 description: >-
                   The ports without TLS that pods of all namespaces can reach, until
-                  `spec.networkPolicy` decides about them.
+                  `spec.networkPolicy` is set.
                 items:
                   format: int32
                   type: integer
@@ -5159,8 +5157,8 @@ spec:
                 type: boolean
               protectedSecrets:
                 description: >-
-                  The Secrets that have Druid's finalizer because this Etcd names them, or has
-                  its managed CAs in them.
+                  The Secrets that have Druid's finalizer because this Etcd references them, or
+                  they contain its managed CAs.
                 items:
                   maxLength: 253
                   type: string
@@ -5243,7 +5241,7 @@ spec:
                     - sha256
                     type: object
                   restoringMember:
-                    description: The one among them that makes the new cluster.
+                    description: The member that creates the new cluster.
                     maxLength: 253
                     type: string
                   rewindTo:
@@ -5269,7 +5267,7 @@ spec:
                         description: >-
                           The timeline of the revision, the time or the newest state, as `druidctl
                           backups list` shows it. Needed only if several could be meant. Stewards before 0.6.0
-                          don't know it.
+                          ignore it.
                         maxLength: 64
                         minLength: 1
                         type: string
@@ -5293,7 +5291,7 @@ spec:
                         (!has(self.snapshot) || !has(self.timeline)) || !(!has(oldSelf.snapshot) ||
                         !has(oldSelf.timeline))
                   source:
-                    description: "Where it gets the data from: `Backup`, or its own volume as a `Survivor`."
+                    description: "Where the restoring member gets the data: `Backup`, or its own volume as a `Survivor`."
                     enum:
                     - Backup
                     - Survivor
@@ -5347,11 +5345,11 @@ spec:
                 type: object
               rollback:
                 description: >-
-                  Set while the members don't have the spec because one of them has failed with
-                  it, or while they should go back and can't.
+                  Set while a change is rolled back because a member failed with it, or should be
+                  rolled back but can't be.
                 properties:
                   cause:
-                    description: How the member has failed, for programs.
+                    description: The failure in machine-readable form.
                     properties:
                       container:
                         description: The container that fails.
@@ -5362,18 +5360,18 @@ spec:
                         maxLength: 128
                         type: string
                       members:
-                        description: The members that are affected.
+                        description: The affected members.
                         items:
                           maxLength: 253
                           type: string
                         maxItems: 256
                         type: array
                       storeReason:
-                        description: The reason for which a store has failed.
+                        description: Why a backup store failed.
                         maxLength: 128
                         type: string
                       type:
-                        description: The kind of cause, if the reason doesn't tell it.
+                        description: The kind of cause, if the reason is ambiguous.
                         enum:
                         - OutOfMemory
                         - PeersUnreachable
@@ -5429,7 +5427,7 @@ spec:
                   The newest tasks with `spec.intentGeneration`, oldest first. They don't run
                   again if they are created again.
                 items:
-                  description: A task with `spec.intentGeneration` that has had its turn.
+                  description: A remembered task with `spec.intentGeneration`.
                   properties:
                     generation:
                       description: Its `spec.intentGeneration`.
@@ -5475,10 +5473,10 @@ spec:
         title: Etcd
         type: object
         x-kubernetes-validations:
-        - message: "the name must be of lower-case letters, digits and dashes, start with a letter and not end with a dash: Services and DNS names are made of it"
+        - message: "the name must consist of lower-case letters, digits and dashes, start with a letter and not end with a dash: Services and DNS names are derived from it"
           optionalOldSelf: true
           rule: oldSelf.hasValue() || self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-        - message: "the name must not be longer than 52 characters: pods carry it, with a suffix, as a label"
+        - message: "the name must not be longer than 52 characters: it becomes part of a pod label"
           optionalOldSelf: true
           rule: oldSelf.hasValue() || size(self.metadata.name) <= 52
         - fieldPath: .spec.etcd.additionalAdvertisedURLs.clientURLs.members

@@ -46,9 +46,9 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          An application's access to an Etcd. Druid makes a user and a role in etcd, and
-          the Secret `<name>-etcd-user` with endpoints, CA and credentials. Deleting it
-          ends the access, and deletes no key.
+          An application's access to an Etcd. Druid creates a user and a role in etcd,
+          and the Secret `<name>-etcd-user` with endpoints, CA and credentials. Deleting the
+          EtcdUser ends the access, but deletes no keys.
         properties:
           spec:
             description: Who gets access to which keys.
@@ -163,7 +163,7 @@ spec:
                   description: One aspect of an object's state.
                   properties:
                     cause:
-                      description: What has been observed, for programs.
+                      description: The cause in machine-readable form.
                       properties:
                         container:
                           description: The container that fails.
@@ -174,18 +174,18 @@ spec:
                           maxLength: 128
                           type: string
                         members:
-                          description: The members that are affected.
+                          description: The affected members.
                           items:
                             maxLength: 253
                             type: string
                           maxItems: 256
                           type: array
                         storeReason:
-                          description: The reason for which a store has failed.
+                          description: Why a backup store failed.
                           maxLength: 128
                           type: string
                         type:
-                          description: The kind of cause, if the reason doesn't tell it.
+                          description: The kind of cause, if the reason is ambiguous.
                           enum:
                           - OutOfMemory
                           - PeersUnreachable
@@ -202,11 +202,11 @@ spec:
                       format: date-time
                       type: string
                     lastUpdateTime:
-                      description: "When the condition was last determined. Only objects written by etcd-druid have it: Druid doesn't write a status that hasn't changed."
+                      description: "When the condition was last determined. Only etcd-druid sets it: Druid doesn't write an unchanged status."
                       format: date-time
                       type: string
                     message:
-                      description: The reason in a sentence, with what to do about it if something is needed.
+                      description: The reason in a sentence, and what to do, if anything.
                       maxLength: 32768
                       type: string
                     observedGeneration:
@@ -257,10 +257,10 @@ spec:
         title: EtcdUser
         type: object
         x-kubernetes-validations:
-        - message: "the name must have at most 46 characters, and no dot: the common name of a certificate is made of it"
+        - message: "the name must have at most 46 characters, and no dot: a certificate's common name is derived from it"
           optionalOldSelf: true
           rule: oldSelf.hasValue() || (self.metadata.name.matches('^[-a-z0-9]{1,46}$'))
-        - message: "the name must have at most 46 characters, and no dot: the common name of a certificate is made of it"
+        - message: "the name must have at most 46 characters, and no dot: a certificate's common name is derived from it"
           rule: >-
             (self.metadata.name.matches('^[-a-z0-9]{1,46}$')) ||
             !(oldSelf.metadata.name.matches('^[-a-z0-9]{1,46}$'))
