@@ -46,6 +46,7 @@ fn links_of_all_pages_resolve() -> Result<()> {
         "docs",
         "deploy",
         "e2e",
+        "examples",
     ];
     for (path, text) in files(&paths, &["md"])? {
         let rests = prose(&text).flat_map(|line| line.split("](").skip(1));

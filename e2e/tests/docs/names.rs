@@ -6,14 +6,15 @@ use anyhow::{Result, ensure};
 
 use crate::pages::{files, prose};
 
-/// The pages that speak of the code. The guides and the reference also name things of etcd and Kubernetes.
-const PAGES: [&str; 9] = [
+/// The pages that speak of the code. The guides and the rest of the reference also name things of etcd and Kubernetes.
+const PAGES: [&str; 10] = [
     "CONTRIBUTING.md",
     "crates/README.md",
     "docs/architecture.md",
     "docs/design",
     "docs/glossary.md",
     "docs/guarantees.md",
+    "docs/reference/proposals.md",
     "docs/testing.md",
     "e2e/README.md",
     "e2e/cluster/README.md",
