@@ -14,7 +14,7 @@ use steward_proto::v1::RestoreKeysResult;
 use tokio::task::spawn_blocking;
 use user_input::time_flags::{self, Point};
 
-use self::report::{KeysReport, note};
+use self::report::{KeysReport, note, prompt};
 use super::{failed, reach};
 use crate::{
     etcd::target::Target,
@@ -229,14 +229,22 @@ fn explained(error: KeyRestoreError) -> CliError {
 
 /// Fails unless the user types `word`. A loss of values takes more thought than `y`.
 async fn confirm(word: &str) -> Result<(), CliError> {
-    note(&format!("Type {word} to continue:"));
+    if word == "y" {
+        prompt("Continue? [y/N]");
+    } else {
+        prompt(&format!("Type {word} to continue:"));
+    }
     let answer = spawn_blocking(|| io::stdin().lines().next()).await?;
     let answer = answer.transpose().map_err(CliError::io("read the answer"))?;
     match answer.map(|answer| answer.trim().to_lowercase()) {
         Some(answer) if answer == word || (word == "y" && answer == "yes") => Ok(()),
         Some(_) => Err(failed("not confirmed, so nothing was changed")),
-        None => Err(failed(
-            "no answer, so nothing was changed: in a script, pass --yes",
-        )),
+        None => {
+            // Ends the line of the question.
+            note("");
+            Err(failed(
+                "no answer, so nothing was changed: in a script, pass --yes",
+            ))
+        }
     }
 }

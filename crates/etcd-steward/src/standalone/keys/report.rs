@@ -105,9 +105,12 @@ impl KeysReport {
         let timeline = timeline.map(|id| format!("--timeline {id} ")).unwrap_or_default();
         let revision = self.cluster_revision;
         if self.is_exact {
-            format!("{timeline}--exact --at rev:{revision} undoes this")
+            format!("to undo this restore, run the command again with {timeline}--exact --at rev:{revision}")
         } else {
-            format!("{timeline}--overwrite --at rev:{revision} puts the overwritten values back")
+            format!(
+                "to put the overwritten values back, run the command again with {timeline}--overwrite --at \
+                 rev:{revision}"
+            )
         }
     }
 
@@ -119,23 +122,18 @@ impl KeysReport {
         format!("revision {}", self.source_revision)
     }
 
-    /// Continues a sentence about the written keys, if some are deleted.
-    fn and_deleted(&self, verb: &str) -> String {
-        match self.deleted.count {
-            0 => String::new(),
-            count => format!(", and {verb} {count}"),
-        }
-    }
-
     /// Prints the preview and its consequence to standard error.
     pub(super) fn show_for_consent(&self, url: &str) {
         let (mut lines, noun) = (self.preview(), self.noun);
+        let loss = match self.deleted.count {
+            0 => String::new(),
+            count => format!(", and {} will be deleted", terminal::counted(count, noun)),
+        };
         lines.push(format!(
-            "This writes {} from {} to the running etcd at {url}{}. The restore isn't atomic: clients see \
-             the {noun}s arrive one after another. Any {noun} that changes from now on is left alone.",
+            "In the running etcd at {url}, {} will be restored from {}{loss}. This isn't atomic: clients \
+             see the changes one after another. Any {noun} that changes from now on is left alone.",
             terminal::counted(self.writes(), noun),
-            self.origin(),
-            self.and_deleted("deletes")
+            self.origin()
         ));
         note(&lines.join("\n"));
     }
@@ -143,15 +141,16 @@ impl KeysReport {
     fn preview(&self) -> Vec<String> {
         let mut lines = [
             self.created.lines("Missing, to be created"),
-            self.overwritten.lines("With another value, to be overwritten"),
+            self.overwritten
+                .lines("With a different value, to be overwritten"),
             self.deleted.lines("Created later, to be deleted"),
             self.different
-                .lines("With another value, left alone without --overwrite"),
+                .lines("With a different value, left alone without --overwrite"),
             self.left_alone(),
         ]
         .concat();
         if self.identical.count > 0 {
-            lines.push(format!("With that value already: {}", self.identical.count));
+            lines.push(format!("Already identical: {}", self.identical.count));
         }
         if !self.kinds.is_empty() {
             let counts = self.kinds.iter().map(|(kind, count)| format!("{kind} {count}"));
@@ -165,7 +164,7 @@ impl KeysReport {
     }
 
     fn left_alone(&self) -> Vec<String> {
-        let leased = self.leased.lines("With a lease, left alone");
+        let leased = self.leased.lines("Attached to a lease, left alone");
         let changed = self.changed.lines("Changed meanwhile, left alone");
         [leased, changed, self.problems.lines("Can't come back as before")].concat()
     }
@@ -193,11 +192,14 @@ impl Report for KeysReport {
             self.preview()
         };
         if self.written {
+            let deleted = match self.deleted.count {
+                0 => String::new(),
+                count => format!(", and deleted {count}"),
+            };
             lines.push(format!(
-                "wrote {} from {}{}",
+                "wrote {} from {}{deleted}",
                 terminal::counted(self.writes(), self.noun),
-                self.origin(),
-                self.and_deleted("deleted")
+                self.origin()
             ));
         } else if self.changes() == 0 {
             lines.push("There is nothing to write.".to_owned());
@@ -210,4 +212,10 @@ impl Report for KeysReport {
 #[expect(clippy::print_stderr, reason = "standard output has only the result")]
 pub(super) fn note(text: &str) {
     eprintln!("{}", terminal::escape(text));
+}
+
+/// Prints a question, after which the user types the answer on the same line.
+#[expect(clippy::print_stderr, reason = "standard output has only the result")]
+pub(super) fn prompt(question: &str) {
+    eprint!("{question} ");
 }
