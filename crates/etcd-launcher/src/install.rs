@@ -32,16 +32,17 @@ pub fn run(args: &Args, name: &str) -> anyhow::Result<()> {
     if let Some(folder) = args.ca_folder.as_ref().filter(|_| Path::new(CA_BUNDLE).exists()) {
         fs::create_dir_all(folder)
             .and_then(|()| copy(CA_BUNDLE, &folder.join("ca-certificates.crt"), 0o644))
-            .with_context(|| format!("copy {CA_BUNDLE} to {}", folder.display()))?;
+            .with_context(|| format!("failed to copy {CA_BUNDLE} to {}", folder.display()))?;
     }
     if let Some(hosts) = &args.hosts {
         // The file is written in place and not renamed, because the kubelet keeps its mounts of it when a pod's sandbox
         // is created again.
         fs::read_to_string(hosts)
             .and_then(|text| fs::write(args.folder.join("hosts"), text + HOSTS_MARKER))
-            .with_context(|| format!("copy {} to {}", hosts.display(), args.folder.display()))?;
+            .with_context(|| format!("failed to copy {} to {}", hosts.display(), args.folder.display()))?;
     }
-    copy_to(&args.folder.join(name)).with_context(|| format!("install {name} in {}", args.folder.display()))
+    copy_to(&args.folder.join(name))
+        .with_context(|| format!("failed to install {name} in {}", args.folder.display()))
 }
 
 fn copy_to(program: &Path) -> io::Result<()> {

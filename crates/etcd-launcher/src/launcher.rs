@@ -73,7 +73,7 @@ pub struct Args {
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let listener = http_server::listen(&[args.listen])
         .await
-        .with_context(|| format!("listen on {} for probes", args.listen))?;
+        .with_context(|| format!("failed to listen on {} for probes", args.listen))?;
     let (running, receiver) = watch::channel(false);
     let endpoint = SharedEndpoint::default();
     tokio::spawn(probes::serve(
@@ -89,7 +89,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     let mut int = signal(SignalKind::interrupt())?;
     let version = etcd_version(&args.etcd).await?;
     let etcd_pid = EtcdPid::default();
-    reaper::start(Arc::clone(&etcd_pid)).context("reap orphans")?;
+    reaper::start(Arc::clone(&etcd_pid)).context("failed to start reaping orphaned processes")?;
     let mut launcher = Launcher {
         version,
         args,
@@ -121,7 +121,7 @@ async fn etcd_version(binary: &Path) -> anyhow::Result<String> {
         .await
         .with_context(|| {
             format!(
-                "run {}: the etcd image must have etcd in its PATH",
+                "failed to run {}: the etcd image must have etcd in its PATH",
                 binary.display()
             )
         })?;
@@ -274,7 +274,7 @@ impl Launcher {
 
     fn start(&mut self, config: &str, config_hash: &str) -> anyhow::Result<Event> {
         let file = config_file(&self.args.socket);
-        files::replace(&file, config.as_bytes()).context("write etcd's configuration")?;
+        files::replace(&file, config.as_bytes()).context("failed to write etcd's configuration")?;
         let watchdog = Watchdog {
             etcd: self.args.etcd_health,
             timeout: Duration::from_secs(self.args.hang_timeout),
@@ -283,7 +283,7 @@ impl Launcher {
             // The reaper must not take the new process for an orphan.
             let mut etcd_pid = self.etcd_pid.lock();
             let etcd = Etcd::start(&self.args.etcd, &file, config_hash, &self.args.volume, watchdog)
-                .context("start etcd")?;
+                .context("failed to start etcd")?;
             *etcd_pid = Some(etcd.process());
             etcd
         };
@@ -308,7 +308,7 @@ impl Launcher {
         let record = etcd
             .stop(Duration::from_secs(self.args.grace))
             .await
-            .context("stop etcd")?;
+            .context("failed to stop etcd")?;
         self.etcd_ended().await;
         Ok(Some(record))
     }

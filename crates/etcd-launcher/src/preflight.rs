@@ -38,15 +38,15 @@ pub struct Args {
 
 /// Succeeds once etcd is ready, and fails with etcd's error if it exits first.
 pub async fn run(args: Args) -> anyhow::Result<()> {
-    let folder = tempfile::tempdir_in(&args.folder).context("create a folder for etcd")?;
-    let mut options: Map<String, Value> = serde_json::from_str(&args.options).context("--options")?;
+    let folder = tempfile::tempdir_in(&args.folder).context("failed to create a folder for etcd")?;
+    let mut options: Map<String, Value> = serde_json::from_str(&args.options).context("invalid --options")?;
     options.insert("data-dir".to_owned(), json!(folder.path().join("data")));
     options.insert(
         "listen-metrics-urls".to_owned(),
         json!(format!("http://{}", args.etcd_health)),
     );
     let config = folder.path().join("etcd.conf.yaml");
-    fs::write(&config, Value::Object(options).to_string()).context("write etcd's options")?;
+    fs::write(&config, Value::Object(options).to_string()).context("failed to write etcd's options")?;
 
     let (log, stderr) = io::pipe()?;
     let mut etcd = Command::new("etcd")
@@ -54,7 +54,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         .arg(config)
         .stderr(stderr)
         .spawn()
-        .context("start etcd")?;
+        .context("failed to start etcd")?;
     let error = spawn_blocking(|| etcd_log::forward(BufReader::new(log), io::stderr()));
     let is_ready = async {
         while !get_status(args.etcd_health, "/readyz")

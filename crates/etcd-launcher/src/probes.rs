@@ -71,7 +71,7 @@ async fn etcd_ready(probes: &Probes) -> (StatusCode, String) {
         Ok(Ok(status)) if status.is_success() => (StatusCode::OK, "ok\n".to_owned()),
         Ok(Ok(status)) => (
             StatusCode::SERVICE_UNAVAILABLE,
-            format!("etcd answers {status}\n"),
+            format!("etcd answers with HTTP status {status}\n"),
         ),
         Ok(Err(error)) => (
             StatusCode::SERVICE_UNAVAILABLE,

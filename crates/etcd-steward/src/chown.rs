@@ -19,8 +19,15 @@ pub struct Args {
 /// Changes the owner of the folders themselves, not of what is in them.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     for folder in &args.folders {
-        file_system::unless_fixed_by_mount(chown(folder, Some(args.user), Some(args.user)))
-            .with_context(|| format!("change the owner of {} to user {}", folder.display(), args.user))?;
+        file_system::unless_fixed_by_mount(chown(folder, Some(args.user), Some(args.user))).with_context(
+            || {
+                format!(
+                    "failed to change the owner of {} to user {}",
+                    folder.display(),
+                    args.user
+                )
+            },
+        )?;
     }
     Ok(())
 }

@@ -227,7 +227,7 @@ pub async fn list_members(
     consistency: Consistency,
 ) -> Result<MemberListResponse, EtcdError> {
     if consistency == Consistency::Quorum {
-        let read = linearizable_read("ask for a quorum", client).await;
+        let read = linearizable_read("confirm that the cluster has a quorum", client).await;
         if let Err(error) = read
             && !error.is_refusal_with_quorum()
         {

@@ -21,7 +21,7 @@ const PEER_TLS: &str = "peer-transport-security";
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The configuration, or the certificate of a CA that it names, can't be read.
-    #[error("read {path}: {source}")]
+    #[error("failed to read {path}: {source}")]
     Read { path: PathBuf, source: std::io::Error },
     /// The file isn't a YAML mapping.
     #[error("{path} is not a YAML mapping: {message}")]

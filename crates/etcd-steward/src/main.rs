@@ -103,7 +103,7 @@ fn main() -> ExitCode {
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {
-    let runtime = service::runtime::build().context("start the runtime")?;
+    let runtime = service::runtime::build().context("failed to start the runtime")?;
     let result = runtime.block_on(execute(command));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     match result? {
@@ -134,9 +134,9 @@ async fn execute(command: Command) -> anyhow::Result<Option<ExitCode>> {
 /// Replaces this process by a new one of the same program. If it exited instead, the kubelet would wait before
 /// it starts the container again, each time longer: up to five minutes after a few changes of the configuration.
 fn start_again() -> anyhow::Result<ExitCode> {
-    let program = env::current_exe().context("find this program")?;
+    let program = env::current_exe().context("failed to find the path of this program")?;
     let error = process::Command::new(program).args(env::args_os().skip(1)).exec();
-    Err(error).context("start again with the new configuration")
+    Err(error).context("failed to start again with the new configuration")
 }
 
 #[expect(clippy::print_stderr, reason = "the log may not have been set up")]

@@ -388,7 +388,7 @@ impl Rollout {
             Cause::Configuration | Cause::Drain => condition::WAITING_FOR_TURN,
         };
         if self.set_not_restarting(reason, why) {
-            info!(?cause, why, "a restart waits for its turn");
+            info!(?cause, why, "a restart of etcd has to wait");
         }
     }
 

@@ -132,7 +132,7 @@ async fn authorize(State(allows_anonymous): State<bool>, mut request: Request, n
         Err(error) => error,
     };
     let (path, caller) = (request.uri().path(), request.extensions().get::<Caller>());
-    warn!(path, ?caller, "refused a call");
+    warn!(path, ?caller, "refused an API call");
     if is_grpc(request.headers()) {
         Status::from(error).into_http()
     } else {

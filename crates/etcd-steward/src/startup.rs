@@ -165,7 +165,7 @@ fn spawn_api(setup: &Setup, api: Api, tasks: &Tasks) {
     tasks.spawn_fallible("API", async move {
         server::serve(address, api, security, shutdown)
             .await
-            .with_context(|| format!("serve on {address}"))
+            .with_context(|| format!("failed to serve on {address}"))
     });
 }
 

@@ -24,7 +24,7 @@ const ANSWER_OVERHEAD: usize = 1 << 20;
 pub enum ComparisonError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    #[error("read the keys of the backups")]
+    #[error("failed to read the keys of the backups")]
     Keys(#[from] io::Error),
 }
 

@@ -57,18 +57,18 @@ const CALL_BUDGET: Duration = Duration::from_secs(3);
 pub enum UsersError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    #[error("read the users in the database")]
+    #[error("failed to read the users in the database")]
     Database(#[source] io::Error),
     #[error(transparent)]
     Volume(#[from] VolumeError),
     /// The stewards' user isn't repaired, because the stewards of another Etcd in the cluster may depend on its
     /// password.
     #[error(
-        "Druid's user isn't created while the cluster has voters that aren't this Etcd's: correct \
+        "Druid's user isn't created while the cluster has voters that aren't members of this Etcd: correct \
          spec.etcd.authSecretRef"
     )]
     ForeignVoters,
-    #[error("create Druid's user through etcd's peer port")]
+    #[error("failed to create Druid's user through etcd's peer port")]
     Unlock(#[source] io::Error),
 }
 

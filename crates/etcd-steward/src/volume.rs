@@ -66,7 +66,7 @@ pub fn is_full(error: &(dyn Error + 'static)) -> bool {
 
 /// Why an operation on the volume failed.
 #[derive(Debug, thiserror::Error)]
-#[error("{action} {path}: {source}")]
+#[error("failed to {action} {path}: {source}")]
 pub struct VolumeError {
     /// A verb, such as `read`.
     pub action: &'static str,
@@ -132,7 +132,7 @@ pub fn replace(data_dir: &Path, new: &Path) -> Result<(), VolumeError> {
     fs::rename(new, &incoming).map_err(VolumeError::at("rename", new))?;
     sync(volume_of(data_dir))?;
     let kept = rename_aside(data_dir)?;
-    fs::rename(&incoming, data_dir).map_err(VolumeError::at("move into its place", &incoming))?;
+    fs::rename(&incoming, data_dir).map_err(VolumeError::at("activate the restored data in", &incoming))?;
     sync(volume_of(data_dir))?;
     if let Some(kept) = kept {
         remove_older_copies(data_dir, &kept);

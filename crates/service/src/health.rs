@@ -76,7 +76,7 @@ impl Readiness {
 
 /// The endpoint can't be served.
 #[derive(Debug, thiserror::Error)]
-#[error("listen on {address} for health and metrics")]
+#[error("failed to listen on {address} for health and metrics")]
 pub struct ServeError {
     address: String,
     source: std::io::Error,

@@ -55,7 +55,7 @@ impl Registry {
         let info = Family::<Build, Gauge>::default();
         info.get_or_create(&Build { component, version }).set(1);
         let name = format!("{namespace}_build_info");
-        let help = "1; which component this is, of which version";
+        let help = "Always 1. The labels show the component and its version";
         self.register(|registrar| registrar.register(&name, help, info));
     }
 

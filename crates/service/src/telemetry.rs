@@ -55,19 +55,19 @@ impl TryFrom<String> for LogFormat {
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     /// The filter directives can't be parsed.
-    #[error("telemetry.logFilter {filter:?}")]
+    #[error("invalid telemetry.logFilter {filter:?}")]
     Filter {
         filter: String,
         source: tracing_subscriber::filter::ParseError,
     },
     /// The OTLP exporter can't be built.
-    #[error("telemetry.otlpEndpoint {endpoint:?}")]
+    #[error("failed to set up the exporter for telemetry.otlpEndpoint {endpoint:?}")]
     Exporter {
         endpoint: String,
         source: opentelemetry_otlp::ExporterBuildError,
     },
     /// Another subscriber is already installed.
-    #[error("install the log subscriber")]
+    #[error("failed to install the log subscriber")]
     Install(#[from] tracing_subscriber::util::TryInitError),
 }
 

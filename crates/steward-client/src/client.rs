@@ -199,7 +199,7 @@ async fn watch_identity(api: Api<Secret>, name: String, sender: watch::Sender<Op
         let new = match secret {
             Ok(secret) => identity_in(&secret),
             Err(error) => {
-                warn!(secret = name, %error, "watch of the controllers' certificate failed, retrying");
+                warn!(secret = name, %error, "failed to watch the controllers' certificate, retrying");
                 continue;
             }
         };

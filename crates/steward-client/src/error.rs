@@ -17,7 +17,7 @@ pub enum StewardError {
     )]
     NoIdentity(String),
     /// The address or the certificate can't be used.
-    #[error("prepare the connection to steward {address}: {source}")]
+    #[error("failed to prepare the connection to steward {address}: {source}")]
     Connection {
         address: String,
         source: tonic::transport::Error,

@@ -40,7 +40,7 @@ pub fn select_cluster<'a>(
         .map(|view| format!("{} is in cluster {}", view.url, view.id))
         .collect();
     parts.push(if recorded.is_empty() {
-        "no cluster of this Etcd is recorded".to_owned()
+        "no cluster ID is recorded for this Etcd".to_owned()
     } else {
         let recorded: Vec<_> = recorded.iter().map(String::as_str).collect();
         format!("this Etcd's cluster is {}", recorded.join(" or "))
@@ -92,7 +92,7 @@ mod tests {
     fn selects_only_this_etcds_cluster() {
         for (answers, recorded, expected) in [
             ("a", "", Ok("a")),
-            ("b", "", Err("no cluster of this Etcd is recorded")),
+            ("b", "", Err("no cluster ID is recorded for this Etcd")),
             ("b a", "", Ok("a")),
             ("a c", "", Err("has to choose one")),
             ("a c", "c", Ok("c")),

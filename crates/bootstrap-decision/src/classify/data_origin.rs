@@ -74,7 +74,7 @@ impl OriginInput<'_> {
         let recorded: Vec<_> = self.recorded_clusters.iter().map(String::as_str).collect();
         let own = match (self.running_cluster, recorded.as_slice()) {
             (Some(running), _) => format!("the other members run cluster {running}"),
-            (None, []) => "no cluster of this Etcd is recorded".to_owned(),
+            (None, []) => "no cluster ID is recorded for this Etcd".to_owned(),
             (None, recorded) => format!("this Etcd has recorded cluster {}", recorded.join(" and ")),
         };
         let separator = if peer_volumes.is_empty() { "" } else { ", " };

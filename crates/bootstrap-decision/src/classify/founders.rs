@@ -39,7 +39,12 @@ pub(super) fn check(
         StoredBackups::Present | StoredBackups::Behind => {
             "the cluster never formed, and there are backups to start from"
         }
-        StoredBackups::Unknown => return Some((DataState::Unconfirmed, "the store may have backups")),
+        StoredBackups::Unknown => {
+            return Some((
+                DataState::Unconfirmed,
+                "it isn't known whether the store contains backups",
+            ));
+        }
         StoredBackups::Absent | StoredBackups::NoStore => return None,
     };
     // The data is unwanted, but a quorum of the other founders may have formed its cluster without this member.

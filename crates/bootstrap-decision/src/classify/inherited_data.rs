@@ -181,8 +181,8 @@ pub(super) fn may_be_replaced(facts: &Facts, id: &str, notes: &mut Vec<String>) 
     };
     if is_first_to_start && let Some(PeerVolume { member, .. }) = members.volumes.iter().find(may_be_later) {
         notes.push(format!(
-            "{member} has higher revisions of another cluster, which may have replaced this one: delete the \
-             PersistentVolumeClaims with the unwanted data"
+            "member {member} has data of another cluster with higher revisions, and that cluster may have \
+             replaced this one: delete the PersistentVolumeClaims with the unwanted data"
         ));
         return Ok(true);
     }

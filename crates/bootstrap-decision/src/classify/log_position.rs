@@ -104,8 +104,8 @@ pub(super) fn compare_log(
         (None, Some(cluster_committed)) => {
             let committed = data_dir.commit_index;
             notes.push(format!(
-                "etcd has rejected its data {} times in a row; the log ends at raft index {last} and is committed \
-                 up to {committed}; cluster {} is at {cluster_committed}",
+                "etcd has rejected its data {} times in a row; the Raft log ends at index {last} and \
+                 is committed up to {committed}; cluster {} has committed up to index {cluster_committed}",
                 facts.member.data_errors, cluster.id
             ));
             LogPosition {

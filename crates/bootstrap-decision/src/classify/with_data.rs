@@ -94,13 +94,13 @@ pub(super) fn classify<'a>(
     }
     if let Some(newest) = outvoted_member(facts, data_dir) {
         notes.push(format!(
-            "{newest} has newer data, and has to be part of the first quorum; to continue without the newer \
-             data, delete that member's PersistentVolumeClaim and Lease"
+            "member {newest} has newer data, and has to be part of the first quorum; to continue without \
+             the newer data, delete that member's PersistentVolumeClaim and Lease"
         ));
         return Ok(found(DataState::Unconfirmed, None));
     }
     if !facts.member.yield_timed_out && inherited_data::yields_election(data_dir, &members.volumes) {
-        notes.push("the members with newer data elect the first leader".to_owned());
+        notes.push("waiting for the members with newer data to elect the first leader".to_owned());
         return Ok(Classified {
             yields_election: true,
             ..found(DataState::Unconfirmed, None)

@@ -57,10 +57,12 @@ impl fmt::Display for WaitReason {
                 "the Etcd was scaled out, and its new members may run the cluster; waiting for the configuration \
                  that lists them"
             }
-            Self::StoreUnreachable => "the backup store can't be searched for backups; trying again",
-            Self::PeersUnreachable => "waiting for a quorum of the other members, to join them",
+            Self::StoreUnreachable => "failed to look for backups in the backup store; trying again",
+            Self::PeersUnreachable => {
+                "waiting for the other members to reach a quorum, so that this member can join them"
+            }
             Self::MembersUnknown => {
-                "no member has recorded a cluster, and this member has no data. Before a restore or an \
+                "no member has recorded a cluster ID, and this member has no data. Before a restore or an \
                  empty start, all other members have to report that they have no data either: start them, \
                  if necessary without their PersistentVolumeClaims"
             }
@@ -72,8 +74,10 @@ impl fmt::Display for WaitReason {
                 "the data directory belongs to another cluster than this Etcd's; the data is left \
                  unchanged, and the member joins this Etcd's cluster once that cluster has a quorum"
             }
-            Self::FirstMemberRestoring => "waiting for the first member to restore the cluster, to join it",
-            Self::NoClusterToJoin => "waiting for a running cluster to join as a learner",
+            Self::FirstMemberRestoring => {
+                "waiting for the first member to restore the cluster, so that this member can join it"
+            }
+            Self::NoClusterToJoin => "waiting for a running cluster that this member can join as a learner",
             Self::ExistingClusterNotFound => {
                 "waiting for a quorum of the voters that aren't members of this Etcd: check their endpoints \
                  and certificates. If they are gone for good, remove spec.etcd.bootstrapWithExistingCluster \
@@ -105,7 +109,7 @@ impl fmt::Display for RefusalReason {
             Self::DataOfOtherCluster => {
                 "the data directory belongs to another cluster than the one that this Etcd has recorded; \
                  etcd wasn't started on it. Mount the right volume; or, if this data is the right one, \
-                 choose it in a recovery"
+                 choose it as the source of a quorumLossRecovery task"
             }
             Self::DataAhead => {
                 "this member has committed entries that a quorum of the others doesn't have: their volumes \
@@ -119,15 +123,16 @@ impl fmt::Display for RefusalReason {
                  log doesn't contain any more. Nothing was changed. Mount the member's newest volume; or \
                  start the other members: once they have a quorum, this member rejoins them. If the newest \
                  volume and the other members' data are lost, choose between the older data and the backups \
-                 in a recovery"
+                 with a task of type quorumLossRecovery"
             }
             Self::DataLost => {
                 "this cluster has formed before, the data of all its members is gone, and there is no \
                  backup. Mount an older volume; or, to start empty, delete the EtcdMembers of this Etcd"
             }
             Self::NewerDatabase => {
-                "no member can start on its data, but one has an intact database that is newer than the backups. \
-                 Nothing was changed. Choose between them with a task of type quorumLossRecovery"
+                "no member can start on its data, but one has an intact database that is newer than the \
+                 backups. Nothing was changed. Choose between that database and the backups with a task of \
+                 type quorumLossRecovery"
             }
             Self::DataCorrupt => {
                 "no member has usable data, at least one data directory is damaged, and there is no backup. \

@@ -150,7 +150,7 @@ impl BackupContext {
             && requests.send(request).await.is_ok()
             && let Ok(Ok(Some(stored))) = result.await
         {
-            info!(name = %stored.name, "a full snapshot begins a new chain");
+            info!(name = %stored.name, "stored a full snapshot, which begins a new backup chain");
         }
     }
 

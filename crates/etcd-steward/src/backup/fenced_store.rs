@@ -39,7 +39,7 @@ impl<'a> FencedStore<'a> {
     async fn check_fence(&self, action: &str) -> Result<(), Error> {
         let refused = |why: String| Err(Error::new(ErrorKind::SourceFailed, action, why));
         if self.has_refused() {
-            return refused("this member doesn't own the backups any more".to_owned());
+            return refused("this member is no longer the backup owner".to_owned());
         }
         match self.fence.check().await {
             Ok(_) => Ok(()),

@@ -21,7 +21,7 @@ use super::{
 use crate::backup_handle::BackupError;
 
 /// The words that messages use for the cluster of unattributed snapshots.
-pub(super) const UNATTRIBUTED_CLUSTER: &str = "an etcd cluster that its snapshots don't name";
+pub(super) const UNATTRIBUTED_CLUSTER: &str = "an unidentified etcd cluster";
 
 /// The clusters that have snapshots in one listing.
 #[derive(Debug)]

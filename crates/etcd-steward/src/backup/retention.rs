@@ -184,7 +184,7 @@ async fn report_failure(
         return;
     };
     if reported.is_new_failure(reason) {
-        warn!(reason, message, "retention doesn't work");
+        warn!(reason, message, "failed to delete old backups");
         if let Some(kubernetes) = &context.kubernetes {
             kubernetes.warning_event("Retention", reason, &message).await;
         }

@@ -165,12 +165,15 @@ impl SecondarySync {
         secondary: &SecondaryStore,
     ) -> Result<(), SyncFailure> {
         let checked = secondary.store.check_secrets();
-        checked.map_err(|error| SyncFailure::new("correct the Secret of the second store", &error))?;
+        checked.map_err(|error| {
+            SyncFailure::new("the Secret of the second store has to be corrected", &error)
+        })?;
         if context.settings.retention_period.is_none() {
             return Ok(());
         }
         let store = FencedStore::new(&secondary.store, fence);
-        let unlisted = |error: Error| SyncFailure::new("look for old backups in the second store", &error);
+        let unlisted =
+            |error: Error| SyncFailure::new("old backups in the second store can't be listed", &error);
         let rules = Rules {
             is_second_store: true,
             ..context.retention_rules().map_err(unlisted)?
@@ -182,7 +185,7 @@ impl SecondarySync {
         let collected = collect(&store, &decisions, Timestamp::now()).await;
         match collected.failed.first() {
             Some(failed) if !store.has_refused() => {
-                let action = format!("delete {} in the second store", failed.key);
+                let action = format!("{} can't be deleted from the second store", failed.key);
                 Err(SyncFailure::new(&action, &failed.error))
             }
             _ => Ok(()),
@@ -207,7 +210,10 @@ impl SecondarySync {
         if !self.verified.contains(&full.name) {
             let failure = |kind: ErrorKind, reason: String| {
                 let error = Error::new(kind, format!("read {} back", full.name), reason);
-                Err(SyncFailure::new("old backups stay in the second store", &error))
+                Err(SyncFailure::new(
+                    "old backups aren't deleted from the second store",
+                    &error,
+                ))
             };
             match verify_snapshot(&secondary.store, full).await {
                 Verdict::Intact { .. } => self.verified.insert(full.name.clone()),
@@ -227,7 +233,8 @@ impl SecondarySync {
 
     async fn copy(&self, context: &BackupContext, secondary: &SecondaryStore) -> Result<(), SyncFailure> {
         let chain = identity_of_copy(context);
-        let uncopied = |error: Error| SyncFailure::new("copy to the second store", &error);
+        let uncopied =
+            |error: Error| SyncFailure::new("the backups can't be copied to the second store", &error);
         let (_, manifests) = self.originals.list(&context.store).await.map_err(uncopied)?;
         let options = CopyOptions {
             retention: Some((context.retention_rules().map_err(uncopied)?, Arc::new(manifests))),
@@ -250,7 +257,7 @@ impl SecondarySync {
             info!(
                 snapshots = copied.snapshots,
                 bytes = copied.bytes,
-                "copied to the second store"
+                "copied backups to the second store"
             );
         }
         match copied.failed.first() {
@@ -261,8 +268,10 @@ impl SecondarySync {
                 Ok(())
             }
             Some((name, error)) => {
-                let others = copied.failed.len() - 1;
-                let action = format!("copy {name} and {others} more to the second store");
+                let action = match copied.failed.len() - 1 {
+                    0 => format!("{name} can't be copied to the second store"),
+                    others => format!("{name} and {others} more can't be copied to the second store"),
+                };
                 Err(SyncFailure::new(&action, error))
             }
         }

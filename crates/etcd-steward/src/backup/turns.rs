@@ -209,7 +209,7 @@ impl Turns {
                 if self.endpoints.has_better().await {
                     info!(
                         url = self.endpoints.chosen().url,
-                        "switching to another member, because this one doesn't answer"
+                        "switching to another etcd member, because the current member doesn't answer"
                     );
                     return;
                 }

@@ -378,7 +378,7 @@ where
         }
         if error.kind() == ErrorKind::AlreadyExists && lost_races < MAX_LOST_RACES {
             lost_races += 1;
-            info!(next = %name, "another object has the snapshot's name");
+            info!(next = %name, "the store already contains an object with the snapshot's name, trying another name");
             // Without a pause, the time in the new name could be in the future.
             sleep(FIRST_RETRY).await;
             continue;

@@ -260,12 +260,12 @@ async fn report(context: &BackupContext, verdict: ChainVerdict, unreadable_for: 
         ChainVerdict::Refused(refusal) => (
             ConditionStatus::False,
             refusal.reason(),
-            format!("the newest chain is intact, but a restore would be refused: {refusal}"),
+            format!("the newest backup chain is intact, but a restore would be refused: {refusal}"),
         ),
         ChainVerdict::Intact(revision) => (
             ConditionStatus::True,
             condition::VERIFIED,
-            format!("the newest chain was read back, and is intact up to revision {revision}"),
+            format!("the newest backup chain was read back, and is intact up to revision {revision}"),
         ),
         ChainVerdict::Unknown(why) => {
             warn!(why, "the newest backups can't be read back");

@@ -23,7 +23,7 @@ pub enum BackupError {
     #[error(transparent)]
     NoMember(#[from] NoMember),
     /// The folder for temporary files can't be used.
-    #[error("scratch space: {0}")]
+    #[error("failed to use the scratch space: {0}")]
     Scratch(#[from] std::io::Error),
     /// A full snapshot wasn't taken.
     #[error(transparent)]
@@ -69,7 +69,7 @@ pub enum BackupError {
     /// Without the cluster ID, a manifest can't attribute its snapshot to this cluster.
     #[error("the ID of the cluster isn't known: etcd hasn't answered since this member became the leader")]
     ClusterIdUnknown,
-    #[error("this member doesn't lead the cluster any more")]
+    #[error("this member is no longer the leader")]
     NotLeader,
     /// Another steward of a cluster that Druid doesn't run has stored this delta.
     #[error("another steward has stored {0}")]
@@ -77,12 +77,12 @@ pub enum BackupError {
     /// etcd has compacted history that no snapshot has.
     #[error("etcd has compacted revisions up to {0}, which no delta contains: a full snapshot is needed")]
     Compacted(i64),
-    #[error("the watch of etcd ended: {0}")]
+    #[error("the watch on etcd's keys ended: {0}")]
     WatchEnded(String),
-    #[error("not done within {0:?}")]
+    #[error("the backup operation wasn't done within {0:?}")]
     Timeout(Duration),
     /// The backup owner keeps trying, but the caller shouldn't wait any longer.
-    #[error("not stored after {after:?}, despite repeated attempts: {message}")]
+    #[error("the snapshot is still not stored after {after:?}, despite repeated attempts: {message}")]
     NotYet {
         after: Duration,
         /// Reason and message of the last failure.

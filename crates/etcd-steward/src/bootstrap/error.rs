@@ -25,15 +25,18 @@ pub(super) enum BootstrapError {
     Join(#[from] JoinError),
     #[error(transparent)]
     Volume(#[from] VolumeError),
-    #[error("record the decision in this member's EtcdMember: {0}")]
+    #[error("failed to record the startup decision in this member's EtcdMember: {0}")]
     Record(#[source] Box<kube::Error>),
-    #[error("this member's EtcdMember was deleted and created again: deciding again")]
+    #[error(
+        "this member's EtcdMember was deleted and created again, so the steward decides again how to start \
+         etcd"
+    )]
     RecordDeleted,
     #[error(transparent)]
     PeerScheme(#[from] PeerSchemeMismatch),
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    #[error("check spec.restoreFrom and its Secrets: {location} can't be restored: {source}")]
+    #[error("check spec.restoreFrom and its Secrets, because {location} can't be restored: {source}")]
     Source {
         location: String,
         source: Box<SourceError>,

@@ -42,7 +42,7 @@ use crate::{
 /// Why the member hasn't joined yet.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum JoinError {
-    #[error("join {cluster}: {source}")]
+    #[error("failed to join {cluster}: {source}")]
     Etcd {
         cluster: String,
         #[source]
@@ -50,16 +50,16 @@ pub(super) enum JoinError {
     },
     /// A member that has started or votes may have voted already, and must not start without its data.
     #[error(
-        "{cluster} doesn't list this member as a learner that has never started, as requested: checking again \
-         before etcd is started without data"
+        "this member has asked to join as a learner, but {cluster} doesn't list it as a learner that has \
+         never started: checking again before etcd is started without data"
     )]
     NotALearner { cluster: String },
     /// etcd adds no member while voters are down. Since 3.5.35 and 3.6.16 at the latest a quorum is enough;
     /// before, all voters had to be connected.
     #[error(
-        "join {cluster}: {source}: etcd accepts no new member, not even a learner, while a voter isn't \
-         connected to the others; newer patch releases require only a quorum. Start the member that is \
-         down, or update etcd"
+        "failed to join {cluster}: {source}: etcd accepts no new member, not even a learner, while a voter \
+         isn't connected to the others; newer patch releases require only a quorum. Start the member that \
+         is down, or update etcd"
     )]
     Unhealthy {
         cluster: String,
@@ -150,7 +150,7 @@ pub(super) fn founder_initial_cluster(context: &MemberContext, cluster: &Running
 async fn remove(context: &MemberContext, cluster: &RunningCluster, entry: &Member) -> Result<(), EtcdError> {
     info!(
         id = hex_id(entry.id()),
-        "removing an earlier entry of this member"
+        "removing this member's earlier entry from etcd's member list"
     );
     let mut client = cluster.client.clone();
     let start = Instant::now();
@@ -171,9 +171,11 @@ async fn add_learner(context: &MemberContext, cluster: &RunningCluster) -> Resul
     metrics.membership_changed(MembershipChange::AddLearner, added.is_ok(), start.elapsed());
     let cluster = cluster.to_string();
     match added {
-        Ok(_) => info!("added as a learner"),
+        Ok(_) => info!("this member was added as a learner"),
         // An earlier attempt has succeeded, and its answer was lost.
-        Err(error) if error.message().contains("Peer URLs already exists") => warn!("already added"),
+        Err(error) if error.message().contains("Peer URLs already exists") => {
+            warn!("this member was already added as a learner");
+        }
         Err(source) if source.message().contains("unhealthy cluster") => {
             return Err(JoinError::Unhealthy { cluster, source });
         }

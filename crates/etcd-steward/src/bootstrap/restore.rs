@@ -112,7 +112,7 @@ pub(super) async fn run(
     context.metrics.restored(result.is_ok(), start.elapsed());
     match result {
         Ok((restored, from)) => {
-            info!(?restored, ?from, "restored");
+            info!(?restored, ?from, "restored the data directory");
             let message = from.describe(&restored);
             report.succeeded(&restored, &from, &message);
             context
@@ -235,7 +235,7 @@ async fn recover(
         }
         RecoverySource::Unrecognized(source) => {
             return Err(RestoreError::SourceUnusable(format!(
-                "this version doesn't know {source:?}"
+                "this version of the steward doesn't know the source {source:?}"
             )));
         }
     };
@@ -243,13 +243,13 @@ async fn recover(
     if reached < wanted {
         volume::remove(&new.path)?;
         return Err(RestoreError::SourceUnusable(format!(
-            "it ends at revision {reached}, before {wanted}"
+            "its data ends at revision {reached}, before the expected revision {wanted}"
         )));
     }
     if let Some(member) = member_with_newer_data(context, recovery).await {
         volume::remove(&new.path)?;
         return Err(RestoreError::SourceUnusable(format!(
-            "{member} has come back with newer data"
+            "member {member} has come back with newer data"
         )));
     }
     Ok((new, from))

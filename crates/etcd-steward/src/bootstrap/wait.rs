@@ -106,7 +106,7 @@ impl WaitReport {
             "the data directory is ready",
         );
         if self.published.is_some() {
-            let note = "the wait is over, etcd is started";
+            let note = "the data directory is ready, so the wait is over and etcd is started";
             context
                 .kubernetes
                 .normal_event("Initialize", "Initialized", note)

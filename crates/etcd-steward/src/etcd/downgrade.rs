@@ -20,7 +20,7 @@ async fn try_cancel_downgrade(client: &Client) -> Result<(), EtcdError> {
     let mut maintenance = client.maintenance_client();
     let cancelling = maintenance.downgrade(DowngradeOptions::Cancel);
     match call("cancel the downgrade", CALL_TIMEOUT, cancelling).await {
-        Ok(_) => info!("no downgrade of etcd is enabled any more"),
+        Ok(_) => info!("cancelled the downgrade of etcd"),
         Err(error) if error.message() == NOT_ENABLED => {}
         Err(error) => return Err(error),
     }

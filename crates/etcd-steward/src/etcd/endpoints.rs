@@ -22,7 +22,7 @@ pub struct Endpoints {
 pub enum NoMember {
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     Silent(Vec<EndpointError>),
-    #[error("{0} and {1} are members of different clusters: name only those of one")]
+    #[error("{0} and {1} are members of different clusters: specify only endpoints of one cluster")]
     Mixed(String, String),
 }
 

@@ -15,9 +15,9 @@ pub enum KeyRestoreError {
     Etcd(#[from] EtcdError),
     #[error("etcd has ended the watch for deletions, or the watch doesn't catch up")]
     WatchEnded,
-    #[error("read the backups: {0}")]
+    #[error("failed to read the backups: {0}")]
     Backups(#[source] Box<Refusal>),
-    #[error("store the latest deletions: {0}")]
+    #[error("failed to back up the latest deletions: {0}")]
     Flush(#[from] BackupError),
     #[error("etcd has compacted revisions that the backup owner hasn't stored yet")]
     BackupsBehind,
@@ -27,7 +27,7 @@ pub enum KeyRestoreError {
     )]
     PresentNotStored(i64),
     /// The members' records or a temporary file can't be read.
-    #[error("read the backups: {0}")]
+    #[error("failed to read the backups: {0}")]
     Unreadable(#[from] io::Error),
     #[error("no key had this prefix at revision {0}: check the prefix, or choose an earlier point")]
     NoKeys(i64),

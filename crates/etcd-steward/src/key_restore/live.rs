@@ -196,7 +196,7 @@ impl<'a> LiveKeys<'a> {
         for lease in leases {
             let ask = |mut client: Client| async move {
                 call(
-                    "ask for a lease",
+                    "look up a lease",
                     CALL_TIMEOUT,
                     client.lease_time_to_live(lease, None),
                 )
@@ -252,7 +252,8 @@ impl<'a> LiveKeys<'a> {
 }
 
 async fn status(session: &Session) -> Result<StatusResponse, EtcdError> {
-    let ask = session
-        .request(|mut client| async move { call("ask for the status", CALL_TIMEOUT, client.status()).await });
+    let ask = session.request(|mut client| async move {
+        call("read the status of etcd", CALL_TIMEOUT, client.status()).await
+    });
     ask.await
 }

@@ -88,7 +88,8 @@ pub(super) async fn safe_revision(
             None | Some(Safety::Safe { .. }) => return Ok(revision),
             Some(Safety::LosesKeys) => info!(
                 revision,
-                "not compacting at this revision, because it deletes a key and puts it again"
+                "not compacting at this revision, because its transaction deletes a key and puts it again, \
+                 and etcd would lose that key"
             ),
         }
     }

@@ -141,7 +141,7 @@ impl Maintenance {
             }
             if self.needs_drain(next) && asked_to_drain.insert(next.id) {
                 progress.report(
-                    &format!("{}: moving its clients", next.name),
+                    &format!("{}: moving its clients to other members", next.name),
                     count,
                     total,
                     "members",
@@ -206,7 +206,13 @@ impl Maintenance {
         };
         defragmentation::report(&self.context, record).await;
         let after = defragmented?;
-        info!(member = member.name, before, after, ?duration, "defragmented");
+        info!(
+            member = member.name,
+            before,
+            after,
+            ?duration,
+            "defragmented a member"
+        );
         Ok(MemberDefragmentation {
             member: member.name.clone(),
             db_size_before_bytes: member.status.db_size(),

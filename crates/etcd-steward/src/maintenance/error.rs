@@ -31,21 +31,21 @@ pub enum MaintenanceError {
          history wasn't compacted"
     )]
     NoSafeRevision(i64),
-    #[error("read the history that is to be compacted: {0}")]
+    #[error("failed to read the history that is to be compacted: {0}")]
     WatchEnded(String),
     /// The alarm CORRUPT is raised. The text lists the members that it names.
     #[error(
-        "alarm CORRUPT is raised for {0}: nothing is rewritten while it isn't known which member's data is \
-         correct. Maintenance resumes when the alarm is cleared"
+        "alarm CORRUPT is raised for {0}: no maintenance changes the databases while it isn't known which \
+         member's data is correct. Maintenance resumes when the alarm is cleared"
     )]
     Corrupt(String),
     #[error("member {0} has never started: maintenance waits until all members serve")]
     NotStarted(String),
     #[error("member {0} is a learner: maintenance waits until all members vote")]
     Learner(String),
-    #[error("member {0} knows no leader: maintenance waits until all members serve")]
+    #[error("member {0} reports no leader: maintenance waits until all members serve")]
     NoLeader(String),
-    #[error("member {member} didn't catch up within {after:?}; the others were left alone")]
+    #[error("member {member} didn't catch up within {after:?}; the remaining members were skipped")]
     NotCaughtUp { member: String, after: Duration },
     /// Removing a member would leave the others without a quorum.
     #[error("member {member} can't be removed: without it, {others}")]
@@ -56,8 +56,8 @@ pub enum MaintenanceError {
     )]
     LeadsAgain(String),
     #[error(
-        "no other member votes, serves and has caught up: the leadership stays with {0}, because without it \
-         the cluster would accept no writes"
+        "no other member is a serving voter that has caught up: the leadership stays with {0}, because \
+         without it the cluster would accept no writes"
     )]
     NoSuccessor(String),
     /// A removal or a leadership transfer was requested during other maintenance, which chooses the leader itself and
@@ -69,8 +69,8 @@ pub enum MaintenanceError {
     )]
     MixedVersions(String),
     #[error(
-        "member {member} has not read its database for {after:?}: a defragmentation is still running at the \
-         server. No further defragmentation is started on any member until this one is done"
+        "member {member} hasn't answered a read request for {after:?}: a defragmentation is still running \
+         at the server. No further defragmentation is started on any member until this one is done"
     )]
     StillRunning { member: String, after: Duration },
     #[error(
@@ -82,7 +82,7 @@ pub enum MaintenanceError {
         running: String,
         target: MinorVersion,
     },
-    #[error("etcd's downgrade is still enabled: the cluster may have no leader")]
+    #[error("failed to cancel etcd's downgrade, which is still enabled: the cluster may have no leader")]
     DowngradeNotCancelled,
 }
 

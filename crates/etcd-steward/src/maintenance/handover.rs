@@ -112,7 +112,10 @@ impl Maintenance {
                     "this member can't reach the store, so the leadership has moved to {leader}, which can \
                      reach it"
                 );
-                warn!(note, "the backups are handed over");
+                warn!(
+                    note,
+                    "handed the backups over to a member that can reach the store"
+                );
                 self.context
                     .kubernetes
                     .warning_event("Backup", "BackupsHandedOver", &note)
@@ -122,7 +125,7 @@ impl Maintenance {
             Err(error) => {
                 warn!(
                     error = error_chain(&error),
-                    "the backups can't be handed over yet"
+                    "failed to hand the backups over to a member that can reach the store"
                 );
                 false
             }

@@ -32,7 +32,7 @@ impl Maintenance {
     ) -> Result<LeadershipTransfer, MaintenanceError> {
         let _lock = self.lock.try_lock().map_err(|_| MaintenanceError::InProgress)?;
         let mut local = self.connector.local().await?;
-        let status = call("status", CALL_TIMEOUT, local.status()).await?;
+        let status = call("read the status of etcd", CALL_TIMEOUT, local.status()).await?;
         let own = status.header().map_or(0, ResponseHeader::member_id);
         let listed = list_members(&mut local, Consistency::Quorum).await?;
         let name = |id: u64| {

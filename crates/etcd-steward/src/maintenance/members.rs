@@ -28,7 +28,7 @@ pub(super) fn disk_time(size: u64) -> Duration {
 
 /// The [`disk_time`] for the database of the client's member. Zero if the member doesn't answer.
 pub(super) async fn disk_time_of(client: &mut Client) -> Duration {
-    let status = call("status", CALL_TIMEOUT, client.status()).await;
+    let status = call("read the status of etcd", CALL_TIMEOUT, client.status()).await;
     disk_time(status.map_or(0, |status| status.db_size().try_into().unwrap_or(0)))
 }
 
@@ -91,7 +91,7 @@ impl ConnectedMember {
     /// Size of the database file now, in bytes.
     pub(super) async fn current_db_size(&self) -> Result<i64, MaintenanceError> {
         let mut client = self.client.clone();
-        let status = call("status", CALL_TIMEOUT, client.status()).await;
+        let status = call("read the status of etcd", CALL_TIMEOUT, client.status()).await;
         Ok(status.map_err(|source| self.error(source))?.db_size())
     }
 

@@ -184,7 +184,7 @@ impl MaintenanceScheduler {
             .error
             .as_ref()
             .map_or("it was cancelled", |error| error.message.as_str());
-        warn!(reason, message, "maintenance isn't done, trying again later");
+        warn!(reason, message, "maintenance didn't complete, trying again later");
         self.publish_warning(reason, message).await;
         false
     }

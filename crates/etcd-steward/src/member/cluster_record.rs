@@ -41,7 +41,7 @@ async fn record_running_cluster(context: &MemberContext) {
             .read(|status| status.cluster_id.clone().unwrap_or_default())
     };
     context.volume_contents.set(VolumeContents::Running(cluster()));
-    write_eventually("record the cluster on the volume", || {
+    write_eventually("record the cluster ID on the volume", || {
         record_cluster(context, &cluster(), &[])
     })
     .await;

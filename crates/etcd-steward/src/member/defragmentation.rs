@@ -30,7 +30,7 @@ pub async fn report(context: &MemberContext, request: RecordDefragmentationReque
         let error = format!("{error:#}");
         info!(
             member,
-            error, "a steward hasn't recorded the defragmentation of its member"
+            error, "failed to have the defragmentation recorded by the member's steward"
         );
     }
 }

@@ -139,7 +139,10 @@ impl Drain {
         self.withdrawn.send_replace(true);
         let left = in_service.wait_for(|in_service| !in_service);
         if timeout(WITHDRAWAL_TIMEOUT, left).await.is_err() {
-            warn!("the kubelet hasn't noticed that the pod is to leave the client Service");
+            warn!(
+                "the kubelet hasn't noticed in time that the pod isn't ready, so the client Service may \
+                 still send clients to this pod"
+            );
         }
         sleep(EVICTION_DELAY).await;
         true

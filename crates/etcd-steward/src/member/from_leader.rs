@@ -34,7 +34,7 @@ pub(super) fn complete(status: &mut EtcdMemberStatus) {
     {
         (last.status, last.end_time) = (RestorationStatus::Success, Some(now()));
         last.reason = Some(reason::PROMOTED_AS_VOTING_MEMBER.to_owned());
-        last.message = Some("has caught up with the leader".to_owned());
+        last.message = Some("the member has caught up with the leader".to_owned());
     }
 }
 

@@ -38,7 +38,10 @@ pub async fn keep_hosts(context: MemberContext, file: PathBuf) {
         let wanted = lines(&addresses, host, cluster_domain(own), now);
         if written.as_ref() != Some(&wanted) {
             match write(&wanted) {
-                Ok(()) => info!(hosts = wanted, "following the addresses of new pods"),
+                Ok(()) => info!(
+                    hosts = wanted,
+                    "updated the addresses of new pods in the hosts file"
+                ),
                 Err(error) => {
                     warn!(%error, "failed to write the hosts file: new pods are found by DNS alone");
                 }

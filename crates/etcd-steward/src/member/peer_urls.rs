@@ -160,11 +160,17 @@ impl PeerUrls {
             .retain(|member| !member.is_learner() && stored.needs_rewrite(member.id(), member.peer_urls()));
         for member in outdated {
             let updating = listed.client.member_update(member.id(), member.peer_urls());
-            call("store a member again", CALL_TIMEOUT, updating).await?;
+            call(
+                "rewrite a member's entry in etcd's database",
+                CALL_TIMEOUT,
+                updating,
+            )
+            .await?;
             stored.mark_as_current(member.id());
             info!(
                 member = member.name(),
-                "stored this member's role and peer URLs again"
+                "rewrote a member's role and peer URLs in etcd's database, where older releases of etcd \
+                 didn't update them"
             );
         }
         Ok(())
@@ -208,7 +214,7 @@ impl PeerUrls {
             .filter(|member| member.id() != listed.own_id && !member.client_urls().is_empty());
         let queries = started.map(|member| async move {
             let mut client = self.context.connector.member(member).await?;
-            let status = call("status", CALL_TIMEOUT, client.status()).await?;
+            let status = call("read the status of etcd", CALL_TIMEOUT, client.status()).await?;
             Ok::<_, EtcdError>(status.version().to_owned())
         });
         let others = join_all(queries).await.into_iter().map(Result::unwrap_or_default);

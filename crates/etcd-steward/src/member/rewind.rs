@@ -41,7 +41,7 @@ pub async fn stop_for_rewinds(context: MemberContext) {
             && let Ok(Some(own)) = kubernetes.own_member().await
             && demands_stop(&context, &own.orders().recovery)
         {
-            info!("stopping etcd: a task takes the cluster back to an earlier state");
+            info!("stopping etcd: a task is rewinding the cluster to an earlier state");
             context.etcd.request_restart();
         }
         sleep(RECHECK_INTERVAL).await;

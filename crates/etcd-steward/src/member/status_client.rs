@@ -8,7 +8,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::etcd::{CALL_TIMEOUT, EtcdError, call};
 
-const CALL: &str = "status of etcd";
+const CALL: &str = "read the status of etcd";
 
 /// A client whose query goes on in the background when its caller stops waiting. Otherwise each attempt would have etcd
 /// check the password again, and on a busy etcd that alone takes longer than callers wait.

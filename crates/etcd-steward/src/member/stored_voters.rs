@@ -127,10 +127,11 @@ impl SilentPeers {
     fn describe(&self, introduction: &str) -> MissingPeers {
         let names = self.names.join(", ");
         let text = if self.have_addresses {
-            format!("{introduction}it can't connect to the peer port of {names}")
+            format!("{introduction}this member can't connect to the peer port of {names}")
         } else {
             format!(
-                "{introduction}it can't resolve the names of {names}: their pods are missing, or DNS fails"
+                "{introduction}this member can't resolve the names of {names}: their pods are missing, or \
+                 DNS fails"
             )
         };
         let cause = self.have_addresses.then_some(CauseType::PeersUnreachable);

@@ -64,7 +64,7 @@ impl ConnectedMember {
             return Err(NotServing::Learner);
         }
         let mut client = connector.member(member).await.map_err(NotServing::Failed)?;
-        let status = call("status", CALL_TIMEOUT, client.status())
+        let status = call("read the status of etcd", CALL_TIMEOUT, client.status())
             .await
             .map_err(NotServing::Failed)?;
         if status.leader() == 0 || status.header().map(ResponseHeader::cluster_id) != Some(cluster_id) {

@@ -27,7 +27,7 @@ impl CoverageMetrics {
             owner: register(
                 r,
                 "etcdbr_backup_owner",
-                "1 while this steward owns the backups",
+                "1 while this steward is the backup owner, which takes the snapshots",
                 Gauge::default(),
             ),
             required: register(
@@ -40,19 +40,20 @@ impl CoverageMetrics {
             uncovered: register(
                 r,
                 "etcdbr_uncovered_revisions",
-                "Revisions of the cluster that no stored snapshot contains",
+                "Number of committed revisions that no stored snapshot contains",
                 Gauge::default(),
             ),
             covered: register(
                 r,
                 "etcdbr_backup_covered_timestamp_seconds",
-                "When the backups last contained all revisions, in seconds since 1970",
+                "The last time at which the backups contained all revisions, as a Unix time",
                 OptionalGauge::default(),
             ),
             watch_behind: register(
                 r,
                 "etcdbr_watch_behind_revisions",
-                "Revisions of the cluster that the backup owner's watch has yet to deliver",
+                "Number of committed revisions that the backup owner hasn't yet received through its watch \
+                 on etcd",
                 Gauge::default(),
             ),
         };

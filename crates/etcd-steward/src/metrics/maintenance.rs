@@ -28,12 +28,13 @@ impl MaintenanceMetrics {
             defragmentations: Durations::register(
                 registrar,
                 "etcdbr_defragmentation_duration_seconds",
-                "Defragmentations by this steward; `endpoint` is the member's client URL",
+                "Duration of the defragmentations that this steward has run; `endpoint` is the member's \
+                 client URL",
             ),
             differing: register(
                 registrar,
                 "etcdbr_members_differing",
-                "Members whose data differed from that of the majority at the last comparison",
+                "Number of members whose data differed from that of the majority at the last comparison",
                 Gauge::default(),
             ),
         };

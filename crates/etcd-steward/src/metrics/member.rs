@@ -55,7 +55,7 @@ impl MemberMetrics {
             behind: register(
                 r,
                 "etcdbr_member_behind",
-                "Raft entries that the member has yet to apply to catch up with the others",
+                "Number of Raft entries that the member has yet to apply to catch up with the others",
                 Gauge::default(),
             ),
             caught_up: register(
@@ -67,12 +67,12 @@ impl MemberMetrics {
             validations: Durations::register(
                 r,
                 "etcdbr_validation_duration_seconds",
-                "Checks of the data directory",
+                "Duration of the checks of the data directory",
             ),
             restorations: Durations::register(
                 r,
                 "etcdbr_restoration_duration_seconds",
-                "Restorations from the backups; `restore` is `single_node`",
+                "Duration of restores from the backups; the label `restore` is always `single_node`",
             ),
         };
         for succeeded in [true, false] {

@@ -42,17 +42,18 @@ impl MembershipMetrics {
             added: Durations::register(
                 r,
                 "etcdbr_add_learner_duration_seconds",
-                "Calls that add this member as a learner",
+                "Duration of the calls to etcd that add this member as a learner",
             ),
             promoted: Durations::register(
                 r,
                 "etcdbr_member_promote_duration_seconds",
-                "Calls that make this member a voter",
+                "Duration of the calls to etcd that promote this member to a voter",
             ),
             removed: Durations::register(
                 r,
                 "etcdbr_member_remove_duration_seconds",
-                "Calls that remove this member's lost predecessor",
+                "Duration of the calls to etcd that remove this member's earlier entry from the member list \
+                 before it rejoins",
             ),
         };
         for succeeded in [true, false] {

@@ -23,12 +23,12 @@ impl Collector for Traffic {
         let metrics = [
             (
                 "etcdbr_network_received_bytes",
-                "Bytes that the whole pod has received; only grows",
+                "Total bytes that the whole pod has received; a gauge that only increases",
                 received,
             ),
             (
                 "etcdbr_network_transmitted_bytes",
-                "Bytes that the whole pod has sent; only grows",
+                "Total bytes that the whole pod has sent; a gauge that only increases",
                 sent,
             ),
         ];

@@ -57,7 +57,7 @@ impl Collector for Process {
             ("process_max_fds", "The limit of open file descriptors", max_files),
             (
                 "process_start_time_seconds",
-                "When the steward started, in seconds since 1970",
+                "The start time of the steward, as a Unix time",
                 Some(self.started.as_second()),
             ),
         ] {

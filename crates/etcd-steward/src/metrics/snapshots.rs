@@ -42,7 +42,7 @@ impl SnapshotMetrics {
             failures: register(
                 r,
                 "etcdbr_snapshotter_failure",
-                "Failures of backups by reason; only grows",
+                "Number of backup failures by reason; a gauge that only increases",
                 Family::default(),
             ),
             full_failing: register(
@@ -59,13 +59,15 @@ impl SnapshotMetrics {
             chain_verified: register(
                 r,
                 "etcdbr_backup_chain_verified",
-                "1 if the newest chain was read back and is intact, 0 if it is damaged or hasn't been read yet",
+                "1 if the newest backup chain (a full snapshot and its deltas) was read back and is intact, \
+                 0 if it is damaged or hasn't been read yet",
                 Gauge::default(),
             ),
             keys_collapsed: register(
                 r,
                 "etcdbr_snapshot_keys_collapsed",
-                "1 if the newest full snapshot lacks most keys of the previous one, and no delta deletes them",
+                "1 if the newest full snapshot lacks most keys of the previous one, and no delta records \
+                 their deletion",
                 Gauge::default(),
             ),
         };

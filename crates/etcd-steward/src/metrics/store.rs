@@ -41,42 +41,44 @@ impl StoreMetrics {
             latest_timestamp: register(
                 r,
                 "etcdbr_snapshot_latest_timestamp",
-                "When the newest snapshot was taken, in seconds since 1970. Until there is a delta, `Incr` has the full snapshot",
+                "The time at which the newest snapshot was taken, as a Unix time. Until there is a delta, \
+                 `Incr` reports the time of the full snapshot",
                 Family::default(),
             ),
             deltas: register(
                 r,
                 "etcdbr_snapstore_latest_deltas_total",
-                "Deltas since the newest full snapshot",
+                "Number of delta snapshots since the newest full snapshot",
                 Gauge::default(),
             ),
             delta_revisions: register(
                 r,
                 "etcdbr_snapstore_latest_deltas_revisions_total",
-                "Revisions in the deltas since the newest full snapshot",
+                "Number of revisions in the delta snapshots since the newest full snapshot",
                 Gauge::default(),
             ),
             collected: register(
                 r,
                 "etcdbr_snapshot_gc",
-                "Old backups that were deleted, or should have been; `kind` is also `Chunk`, for parts of uploads",
+                "Number of old backups that retention has deleted, or failed to delete; the `kind` `Chunk` \
+                 counts parts of uploads",
                 Family::default(),
             ),
             locked: register(
                 r,
                 "etcdbr_retention_locked_objects",
-                "Old backups that the store doesn't allow to be deleted yet",
+                "Number of old backups that the store doesn't allow to be deleted yet",
                 Gauge::default(),
             ),
             secondary_syncs: Durations::register(
                 r,
                 "etcdbr_secondary_sync_duration_seconds",
-                "Synchronizations of the second store",
+                "Duration of the synchronizations of the second store",
             ),
             secondary_synced: register(
                 r,
                 "etcdbr_secondary_synced_timestamp_seconds",
-                "When the second store last had all backups, in seconds since 1970",
+                "The last time at which the second store contained all backups, as a Unix time",
                 OptionalGauge::default(),
             ),
         };

@@ -32,7 +32,7 @@ pub(super) enum RolloutError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    #[error("the members' EtcdMembers: {0}")]
+    #[error("failed to access the EtcdMembers: {0}")]
     Kubernetes(#[from] kube::Error),
 }
 
@@ -54,7 +54,7 @@ pub(super) fn configured_hash(context: &MemberContext, member: &str) -> Result<C
 /// a defragmentation requests a drain right after it has transferred the leadership.
 pub(super) async fn query_own(context: &MemberContext) -> Result<OwnMember, RolloutError> {
     let mut client = context.connector.local().await?;
-    let status = call("status", CALL_TIMEOUT, client.status()).await?;
+    let status = call("read the status of etcd", CALL_TIMEOUT, client.status()).await?;
     Ok(OwnMember {
         ordinal: context.ordinal(),
         is_leader: status.header().map(ResponseHeader::member_id) == Some(status.leader()),

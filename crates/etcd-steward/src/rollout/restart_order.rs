@@ -40,7 +40,10 @@ pub(super) enum RestartDecision {
 pub(super) fn decide_restart(own: OwnMember, peers: &[Peer]) -> RestartDecision {
     let wait = |peer: &Peer, why: &str| RestartDecision::Wait(format!("member {} {why}", peer.name));
     if let Some(down) = peers.iter().find(|peer| !peer.serves) {
-        return wait(down, "doesn't serve: only one member may be missing at a time");
+        return wait(
+            down,
+            "doesn't serve: only one member may be unavailable at a time",
+        );
     }
     if let Some(other) = peers.iter().find(|peer| peer.is_restarting) {
         return wait(other, "is restarting");

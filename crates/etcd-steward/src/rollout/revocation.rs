@@ -65,7 +65,8 @@ impl Record {
             Ok(record) => record,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Self::default(),
             Err(error) => {
-                warn!(%error, "failed to read what etcd has granted, so access may have been revoked");
+                warn!(%error, "failed to read the record of the permissions in etcd, so the steward assumes that \
+                     access was revoked");
                 Self {
                     grants: Grants::unknown(),
                     settled_at: None,
@@ -122,7 +123,7 @@ impl Rollout {
                     due.send_replace(is_revoked.then_some(Due { start, at }));
                 }
                 if let Err(error) = record.write(&self.grants_file) {
-                    warn!(%error, "failed to record what etcd has granted");
+                    warn!(%error, "failed to record the permissions in etcd");
                 }
             }
             drop(timeout(CHECK_INTERVAL, starts.changed()).await);

@@ -202,7 +202,7 @@ impl Api {
             let result = Box::pin(restore.run(&mut ReadKeys::default(), &progress)).await;
             let result = result.map_err(|error| OperationFailure::from(&error))?;
             if let Err(error) = names::keep(&file, request_id, &result) {
-                tracing::warn!(%error, "failed to keep the names of the keys for druidctl");
+                tracing::warn!(%error, "failed to save the names of the keys for druidctl");
             }
             Ok(operation::Result::RestoreKeys(Box::new(result)))
         });
@@ -283,7 +283,7 @@ fn check_request_id(request_id: &str) -> Result<(), ApiError> {
     if request_id.len() > MAX_REQUEST_ID_LENGTH {
         return Err(invalid(
             "requestId",
-            format!("longer than {MAX_REQUEST_ID_LENGTH} characters"),
+            format!("must not be longer than {MAX_REQUEST_ID_LENGTH} characters"),
         ));
     }
     Ok(())

@@ -85,7 +85,10 @@ impl Api {
                     .flatten()
                     .map_err(|error| ApiError::Failed {
                         reason: "DatabaseUnreadable".to_owned(),
-                        message: format!("read etcd's Raft log and snapshot: {}", error_chain(&error)),
+                        message: format!(
+                            "failed to read etcd's Raft log and snapshot: {}",
+                            error_chain(&error)
+                        ),
                         retryable: true,
                     })?;
                 *latest = Some(Search::Done(Instant::now(), found.clone()));

@@ -26,10 +26,11 @@ pub(super) enum ApiError {
     )]
     NoStore,
     /// The steward with this URL owns the backups.
-    #[error("the steward beside the leader owns the backups: ask {0}")]
+    #[error("only the steward in the pod of the etcd leader takes backups: ask {0}")]
     NotOwner(String),
     #[error(
-        "the steward beside the leader owns the backups, and no leader is known at the moment: try again"
+        "only the steward in the pod of the etcd leader takes backups, and no leader is known at the \
+         moment: try again"
     )]
     OwnerUnknown,
     /// This steward is beside the leader, and its configuration or its pod is older than the Etcd.
@@ -47,7 +48,8 @@ pub(super) enum ApiError {
     )]
     OtherSecrets,
     #[error(
-        "the backup owner doesn't compress with {0:?} yet. A change of its settings reaches it within two minutes"
+        "the backup owner doesn't compress with {0:?} yet. Changed backup settings reach the steward within \
+         two minutes"
     )]
     OtherCompression(String),
     /// This steward is beside the leader, and can't take over the backups.

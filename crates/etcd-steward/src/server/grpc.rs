@@ -190,9 +190,9 @@ impl UsersService for Api {
 fn validate_user(user: &User) -> Result<(), ApiError> {
     let mut permissions = user.permissions.iter();
     let fault = if !user.name.ends_with(USER_SUFFIX) {
-        format!("its name must end in {USER_SUFFIX}")
+        format!("the user's name must end in {USER_SUFFIX}")
     } else if permissions.any(|one| one.prefix.is_empty() || one.access() == Access::Unspecified) {
-        "each permission needs a prefix and an access".to_owned()
+        "each permission needs a prefix and an access mode".to_owned()
     } else {
         return Ok(());
     };

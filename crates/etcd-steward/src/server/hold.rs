@@ -42,7 +42,7 @@ impl Api {
         }
         let database = self.closed_database().map_err(|error| ApiError::Failed {
             reason: "DatabaseUnreadable".to_owned(),
-            message: format!("read etcd's database: {error}"),
+            message: format!("failed to read etcd's database: {error}"),
             retryable: true,
         })?;
         Ok(HoldEtcdResponse {

@@ -75,7 +75,7 @@ async fn reject_bodies(request: Request, next: Next) -> Response {
     Problem::new(
         StatusCode::UNSUPPORTED_MEDIA_TYPE,
         "InvalidArgument",
-        "bodies aren't read: put the parameters into the query",
+        "request bodies aren't supported: put the parameters into the query string",
     )
     .into_response()
 }

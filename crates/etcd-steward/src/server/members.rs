@@ -19,8 +19,9 @@ use crate::etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, list_membe
 const LEARNER_TIMEOUT: Duration = Duration::from_millis(300);
 /// An etcd answers these calls from memory. Callers want to learn that it hangs, and not to wait for it.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-const NEVER_STARTED: &str = "it has never started";
-const CATCHING_UP: &str = "a learner that catches up and doesn't answer yet, or has never started";
+const NEVER_STARTED: &str = "the member has never started";
+const CATCHING_UP: &str =
+    "the member is a learner that is still catching up and doesn't answer yet, or has never started";
 
 impl Api {
     /// All members that the cluster lists, with their status.
@@ -139,7 +140,7 @@ impl Api {
         }
         let request = async {
             let mut client = self.context.connector.member(listed).await?;
-            call("status", STATUS_TIMEOUT, client.status()).await
+            call("read the status of etcd", STATUS_TIMEOUT, client.status()).await
         };
         let limit = if listed.is_learner() {
             LEARNER_TIMEOUT

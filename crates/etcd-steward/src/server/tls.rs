@@ -30,7 +30,7 @@ const CUSTOM: [&str; 3] = [custom_tls::CA, custom_tls::CERT, custom_tls::KEY];
 /// Why the certificates can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    #[error("read {path}: {source}")]
+    #[error("failed to read {path}: {source}")]
     Read { path: PathBuf, source: std::io::Error },
     #[error("{path}: {message}")]
     Invalid { path: PathBuf, message: String },

@@ -154,7 +154,7 @@ async fn check(args: &Args) -> Result<(Arc<Endpoints>, Arc<SnapshotStore>), CliE
         version = answer.version,
         revision = answer.revision,
         store = store.location(),
-        "etcd and the store work"
+        "checked the access to etcd and to the store"
     );
     Ok((endpoints, store))
 }
@@ -193,7 +193,7 @@ async fn store_last_writes(backups: &BackupHandle) {
     .await
     {
         Ok(Ok(_)) => {}
-        Ok(Err(error)) => warn!(error = error_chain(&error), "the last writes aren't stored"),
-        Err(_) => warn!("the last writes aren't stored within {LAST_DELTA_TIMEOUT:?}"),
+        Ok(Err(error)) => warn!(error = error_chain(&error), "failed to back up the last writes"),
+        Err(_) => warn!("failed to back up the last writes within {LAST_DELTA_TIMEOUT:?}"),
     }
 }

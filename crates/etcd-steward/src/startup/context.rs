@@ -34,7 +34,7 @@ pub(super) async fn connect(
     } = setup;
     let volume_contents = OwnVolumeContents::default();
     let kubernetes = Kubernetes::connect(config, &member.name, &args.pod_name, volume_contents.clone())
-        .context("make a Kubernetes client")?;
+        .context("failed to create a Kubernetes client")?;
     let status = Status::new(previous_status(&kubernetes, shutdown).await?);
     status.update(|status| {
         status.member_name = Some(member.name.clone());
@@ -81,7 +81,7 @@ async fn previous_status(
                  until it can be read");
             EtcdMemberStatus::default()
         })),
-        () = shutdown.cancelled() => bail!("told to stop before the Kubernetes API answered"),
+        () = shutdown.cancelled() => bail!("the steward was told to stop before the Kubernetes API answered"),
     }
 }
 

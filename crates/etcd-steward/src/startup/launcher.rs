@@ -75,7 +75,7 @@ fn listen(socket: &Path) -> anyhow::Result<UnixListener> {
     // by a link to another file meanwhile.
     let previous = umask(Mode::from_bits_truncate(0o177));
     let listener = UnixListener::bind(socket)
-        .with_context(|| format!("listen on {} for the launcher", socket.display()));
+        .with_context(|| format!("failed to listen on {} for the launcher", socket.display()));
     umask(previous);
     listener
 }

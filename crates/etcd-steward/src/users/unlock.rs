@@ -40,11 +40,11 @@ use crate::{
 /// Why the steward doesn't end a lock-out. The text continues "because".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("the administrator has switched endLockOuts off")]
+    #[error("the administrator has switched the setting endLockOuts off")]
     SwitchedOff,
-    #[error("that isn't tested with etcd {version}, which {member} runs")]
+    #[error("doing so isn't tested with etcd {version}, which member {member} runs")]
     Untested { member: String, version: EtcdVersion },
-    #[error("the version of etcd is unknown until {0} runs")]
+    #[error("the version of etcd is unknown until member {0} runs")]
     UnknownVersion(String),
 }
 
@@ -119,7 +119,10 @@ pub(super) async fn unlock(
     let version = context.etcd.version().borrow().clone();
     for change in changes::to_enabled(accounts, password, []) {
         if let Some(request) = request(&change, &hash, accounts.state.revision) {
-            warn!(?change, "ending a lock-out through etcd's peer port");
+            warn!(
+                ?change,
+                "etcd refuses all of Druid's logins, so Druid restores its access through etcd's peer port"
+            );
             let proposed = port.propose(own_id, &version, request.encode_to_vec()).await;
             proposed.map_err(UsersError::Unlock)?;
         }
@@ -263,13 +266,19 @@ mod tests {
         for (version, expected) in [
             ("3.5.16", ""),
             ("3.7.99", ""),
-            ("3.4.37", "that isn't tested with etcd 3.4.37, which t1-1 runs"),
+            (
+                "3.4.37",
+                "doing so isn't tested with etcd 3.4.37, which member t1-1 runs",
+            ),
             (
                 "3.8.0-alpha.0",
-                "that isn't tested with etcd 3.8.0, which t1-1 runs",
+                "doing so isn't tested with etcd 3.8.0, which member t1-1 runs",
             ),
-            ("4.6.0", "that isn't tested with etcd 4.6.0, which t1-1 runs"),
-            ("", "the version of etcd is unknown until t1-1 runs"),
+            (
+                "4.6.0",
+                "doing so isn't tested with etcd 4.6.0, which member t1-1 runs",
+            ),
+            ("", "the version of etcd is unknown until member t1-1 runs"),
         ] {
             let refusal = Refusal::of_version("t1-1", version).map(|refusal| refusal.to_string());
             assert_eq!(refusal.unwrap_or_default(), expected);

@@ -101,7 +101,7 @@ impl Identity {
             Ok(text) => match serde_json::from_slice(&text) {
                 Ok(found) if Self::is_valid(&found) => Ok(Some(found)),
                 // Not the parser's error: it quotes the file, which may be a link to a secret.
-                _ => Err(VolumeError::at("understand", &file)(io::Error::other(
+                _ => Err(VolumeError::at("parse", &file)(io::Error::other(
                     "the file isn't in the format that a steward writes",
                 ))),
             },

@@ -129,7 +129,7 @@ async fn compare(
             Some(cluster) if *cluster == own => newest_metadata = metadata,
             Some(cluster) => {
                 return Ok(Continuity::Other(format!(
-                    "{name} belongs to cluster {cluster}, but this is cluster {own}"
+                    "snapshot {name} belongs to cluster {cluster}, but this is cluster {own}"
                 )));
             }
             // A delta has no manifest if the backup owner lost the leadership between the two uploads. The delta's last
@@ -188,14 +188,17 @@ async fn compare_full(
         if metadata.keys.is_some() && history_begins_at(context, revision).await? {
             return Ok(Continuity::Own);
         }
-        let why = format!("the manifest of {name} names no event");
+        let why = format!(
+            "the manifest of snapshot {name} records no event that could be compared with this cluster's \
+             history"
+        );
         return Ok(Continuity::Unproven(why));
     };
     // etcd rejects a read of the empty key. As an error, that would be retried for ever.
     let key = BASE64.decode_to_vec(&event.key).ok();
     let Some(key) = key.filter(|key| !key.is_empty()) else {
         return Ok(Continuity::Unproven(format!(
-            "the manifest of {name} names no key"
+            "the manifest of snapshot {name} records no key that could be compared with this cluster's data"
         )));
     };
     let happened = unless_compacted(event_happened(&context.etcd, key, revision, event).await)?;
@@ -220,7 +223,8 @@ fn by_last_event(happened: Option<bool>, name: &SnapshotName) -> Continuity {
             "the last event of {name}, at revision {revision}, never happened in this cluster"
         )),
         None => Continuity::Unproven(format!(
-            "etcd has compacted revision {revision}, with which {name} ends"
+            "etcd has compacted revision {revision}, the last revision of snapshot {name}, so the two can't \
+             be compared"
         )),
     }
 }

@@ -113,7 +113,7 @@ impl Search<'_> {
                         is_contested,
                     });
                 }
-                None => "another cluster has run in between".to_owned(),
+                None => "another cluster has replaced this timeline's cluster in the meantime".to_owned(),
             };
             info!(earlier = timeline.id, why, "etcd was restored or replaced");
         }
@@ -155,7 +155,7 @@ impl Search<'_> {
         let stored = chain.last_revision();
         if !(0..RESTORED_FROM).contains(&(current - stored)) {
             return Ok(Some(format!(
-                "etcd is at revision {current}, and its backups end at {stored}"
+                "etcd is at revision {current}, and its backups end at revision {stored}"
             )));
         }
         let mut continuity = Box::pin(continuity::check(context, full, newest)).await?;

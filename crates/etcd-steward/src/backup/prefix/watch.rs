@@ -165,15 +165,17 @@ async fn notify_unaware(context: &BackupContext, clusters: &PrefixClusters) {
     report_shared(context, &describe(&other.timeline), &other.newest_name).await;
     info!(
         cluster = other.timeline.id,
-        "taking a full snapshot, which shows the other cluster that this one exists"
+        "taking a full snapshot, so that the other cluster notices that this cluster uses the same store \
+         prefix"
     );
     let _ = timeout(FULL_SNAPSHOT_TIMEOUT, context.begin_new_chain()).await;
 }
 
 async fn report_shared(context: &BackupContext, cluster: &str, newest: &str) {
     let note = format!(
-        "{cluster} has begun to store its backups in {} too ({newest}), where this cluster was first. This \
-         cluster's backups continue; give the other Etcd another spec.backup.store.prefix",
+        "{cluster} has begun to store its backups in {} too (newest snapshot: {newest}), but this cluster \
+         used that location first. This cluster's backups continue; give the other Etcd another \
+         spec.backup.store.prefix",
         context.store.location()
     );
     context.report_warning(PREFIX_SHARED, &note).await;

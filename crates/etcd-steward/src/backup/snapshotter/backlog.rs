@@ -60,7 +60,8 @@ impl Backlog {
                     self.disk_failed = true;
                     warn!(
                         %error, folder = %self.folder.display(),
-                        "failed to write a delta to the scratch space, so further events wait in etcd"
+                        "failed to write a delta to the scratch space, so no further changes are read from \
+                         etcd for now"
                     );
                 }
             }

@@ -122,7 +122,7 @@ impl Collector {
         }
         let request = self.session.request(|mut client| async move {
             call(
-                "time to live of a lease",
+                "read the time to live of a lease",
                 CALL_TIMEOUT,
                 client.lease_time_to_live(lease, None),
             )

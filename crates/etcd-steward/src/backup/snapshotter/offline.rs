@@ -131,7 +131,8 @@ impl OfflineSnapshots {
         if let Err(error) = stored.unwrap_or(Err(BackupError::Timeout(LAST_WRITES_TIMEOUT))) {
             warn!(
                 error = error_chain(&error),
-                "the last writes may be only on the volume"
+                "failed to back up the last writes after etcd had stopped, so they may exist only on the \
+                 volume"
             );
         }
     }

@@ -196,9 +196,9 @@ pub(super) fn without_unrestorable(mut chain: NewestChain) -> NewestChain {
             end = end.max(delta.name.last_revision);
         } else {
             let why = if delta.name.start_revision > end {
-                "revisions before it are missing"
+                "revisions before the delta are missing"
             } else {
-                "it has no manifest"
+                "the delta has no manifest"
             };
             warn!(name = %delta.name, after = end, why, "ignoring a delta, and storing its revisions again");
         }

@@ -46,8 +46,8 @@ pub(super) async fn confirm(
         return Ok(stored);
     };
     let state = match delete(context, fence, &stored).await {
-        Ok(()) => "it was removed".to_owned(),
-        Err(why) => format!("it can't be removed ({why}), remove it by hand"),
+        Ok(()) => "the object was removed".to_owned(),
+        Err(why) => format!("the object can't be removed ({why}), remove it by hand"),
     };
     let action = format!("store {}", stored.object.key);
     Err(Error::new(

@@ -56,7 +56,7 @@ pub(super) async fn check_volume(
             found.unwrap_or_else(|| own.clone())
         }
         Err(error) => {
-            notes.push(format!("read the identity on the volume: {error}"));
+            notes.push(format!("the identity file on the volume is unusable: {error}"));
             // The default counts as unreadable, so the member waits.
             return OwnVolume::default();
         }
@@ -98,14 +98,16 @@ async fn check_data_dir(
             match intact_revision(context, cache).await {
                 Ok(revision) => Data::Damaged { revision },
                 Err(error) => {
-                    notes.push(format!("read the database in the data directory: {error}"));
+                    notes.push(format!(
+                        "failed to read the database in the data directory: {error}"
+                    ));
                     Data::Unreadable
                 }
             }
         }
         Verdict::Locked => Data::Locked,
         Verdict::Unknown { reason } => {
-            notes.push(format!("read the data directory: {reason}"));
+            notes.push(format!("failed to read the data directory: {reason}"));
             Data::Unreadable
         }
     }

@@ -77,7 +77,12 @@ pub(super) fn role(
 /// Whether the API server confirms that this member still has the order for `recovery`. An error counts as no.
 pub(in crate::bootstrap) async fn is_wanted(context: &MemberContext, recovery: &Recovery) -> bool {
     let own = context.kubernetes.own_member().await;
-    let own = own.inspect_err(|error| warn!(error = error_chain(error), "failed to confirm the recovery"));
+    let own = own.inspect_err(|error| {
+        warn!(
+            error = error_chain(error),
+            "failed to check whether the recovery is still requested"
+        );
+    });
     own.ok()
         .flatten()
         .is_some_and(|own| own.orders().recovery.given() == Some(recovery))
@@ -152,7 +157,10 @@ pub async fn stop_lost_cluster(context: MemberContext) {
                     runs && (recovery.stops_member(&context).await || is_replaced(&context).await);
                 // If etcd has restarted during the check, the result is stale: the new process may run on other data.
                 if is_unwanted && matches!(running.has_changed(), Ok(false)) {
-                    warn!("stopping etcd: its cluster has no quorum, and a new one takes its place");
+                    warn!(
+                        "stopping etcd: its cluster has no quorum, and a recovery replaces it with a new \
+                         cluster"
+                    );
                     context.etcd.request_restart();
                 }
             }

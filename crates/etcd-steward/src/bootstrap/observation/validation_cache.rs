@@ -62,7 +62,9 @@ fn add_files(folder: &Path, files: &mut BTreeMap<PathBuf, FileState>) -> io::Res
         };
         files.insert(path, state);
         if files.len() > MAX_FILES {
-            return Err(io::Error::other("more files than etcd creates"));
+            return Err(io::Error::other(
+                "the data directory contains more files than etcd creates",
+            ));
         }
     }
     Ok(())

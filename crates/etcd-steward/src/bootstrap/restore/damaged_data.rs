@@ -79,7 +79,10 @@ impl NewerDatabase {
         match write_data_dir(context, Source::of_database(&self.database), first_revision).await {
             Err(RestoreError::Refused(error)) if is_damaged_database(&error) => {
                 let error = error_chain(&error);
-                warn!(error, "the newer database is damaged, too");
+                warn!(
+                    error,
+                    "the database that is newer than the backups is damaged, too"
+                );
                 Ok(Err(format!(
                     "the database that was moved aside reaches revision {revision}, but is damaged: {error}"
                 )))

@@ -147,7 +147,11 @@ pub(super) async fn write_data_dir(
                 if !volume::make_room(&context.data_dir)? {
                     return Err(Refusal::VolumeTooSmall(format!("the restored data ({error})")).into());
                 }
-                warn!(error, "deleted old data that was moved aside, trying again");
+                warn!(
+                    error,
+                    "deleted old data that was moved aside to make room on the volume, trying the restore \
+                     again"
+                );
             }
             restored => {
                 return Ok(NewDataDir {

@@ -13,11 +13,11 @@ pub(in crate::bootstrap) enum RestoreError {
     #[error("the backups can't be restored: {0}")]
     Refused(#[source] Box<Refusal>),
     /// The configuration doesn't describe a valid cluster.
-    #[error("the restored cluster: {0}")]
+    #[error("the configuration of the restored cluster is invalid: {0}")]
     Cluster(#[from] cluster::Error),
-    #[error("the restored data directory: {0}")]
+    #[error("the restored data directory can't be prepared: {0}")]
     Volume(#[from] VolumeError),
-    #[error("record the restored cluster in this member's EtcdMember: {0}")]
+    #[error("failed to record the restored cluster in this member's EtcdMember: {0}")]
     Record(#[source] Box<kube::Error>),
     #[error("the restore was aborted: {0}")]
     Aborted(String),
@@ -26,20 +26,21 @@ pub(in crate::bootstrap) enum RestoreError {
     #[error(
         "the damaged data directory has an intact database up to revision {revision}, and the backups end \
          at {backups_end}, but nothing shows that both belong to the same cluster. Nothing was changed. \
-         Choose between them with a task of type quorumLossRecovery, or move the data directory away"
+         Choose between that database and the backups with a task of type quorumLossRecovery, or move the \
+         data directory away"
     )]
     NewerDatabase { revision: i64, backups_end: i64 },
     #[error(
-        "{0}. Nothing was changed. Put the right backups into the store, or accept these with a task of type \
-         quorumLossRecovery and source Backup"
+        "{0}. Nothing was changed. Put the right backups into the store, or accept the present backups with \
+         a task of type quorumLossRecovery and source Backup"
     )]
     Unexpected(Mismatch),
-    #[error("read what the members have recorded about their backups: {0}")]
+    #[error("failed to read what the members have recorded about their backups: {0}")]
     RecordsUnreadable(#[source] Box<kube::Error>),
     /// The decision wasn't confirmed after the data was written. Using that data would risk a split brain.
     #[error(
-        "the restored data wasn't used: meanwhile, other members or their data have come back, or can't be \
-         reached. Deciding again"
+        "the restored data wasn't used, because during the restore other members or their data came back, \
+         or became unreachable. The steward decides again how to start etcd"
     )]
     Superseded,
 }

@@ -98,7 +98,7 @@ impl RestoredFrom {
             restored.db_size >> 20,
         );
         for snapshot in &self.left_out {
-            let _ = write!(text, "; without {snapshot}");
+            let _ = write!(text, "; left out {snapshot}");
         }
         // A database never has the checksum that a snapshot ends with.
         if let (Some(warning), None) = (restored.warnings.text(), &self.database) {

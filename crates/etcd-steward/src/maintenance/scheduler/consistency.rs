@@ -95,8 +95,9 @@ impl MaintenanceScheduler {
             Ok(Some(Replacement::Removed(member))) => {
                 term.member_replaced(self.comparison_period);
                 let note = format!(
-                    "{member} was removed and rejoins; its old data is moved aside on its volume. Backups \
-                     that were taken while it was the leader may contain that data; a full snapshot follows"
+                    "member {member} was removed and rejoins; its old data is moved aside on its volume. \
+                     Backups that were taken while it was the leader may contain that data; a full snapshot \
+                     follows"
                 );
                 ("MemberReplaced", note)
             }
@@ -133,7 +134,7 @@ impl MaintenanceScheduler {
                 let note = "all members have the same data: writes are accepted again";
                 self.publish("CorruptCleared", note).await;
             }
-            Err(error) => warn!(%error, "the alarm CORRUPT isn't cleared"),
+            Err(error) => warn!(%error, "failed to clear the alarm CORRUPT"),
         }
     }
 

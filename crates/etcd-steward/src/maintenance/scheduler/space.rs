@@ -87,7 +87,7 @@ impl MaintenanceScheduler {
 
     /// Returns whether writes are accepted again.
     async fn recover_space(&self, compact_to: Option<i64>) -> bool {
-        warn!("alarm NOSPACE: making room");
+        warn!("alarm NOSPACE is raised: trying to free space in the database");
         let maintenance = self.maintenance.clone();
         let (sender, recovery) = oneshot::channel();
         let operation = self.operations.start_internal("MakeRoom", |progress| async move {
@@ -119,7 +119,7 @@ impl MaintenanceScheduler {
         };
         if let Some(why) = still_full {
             let note = format!("after {work}, {why}");
-            warn!(note, "no room could be made");
+            warn!(note, "failed to free enough space in the database");
             self.publish_warning("NoSpace", &note).await;
             self.context
                 .status

@@ -80,9 +80,10 @@ impl Promotion {
                     self.wait_for_confirmation().await;
                     was_learner = false;
                 }
-                let end_protection = volume::write_eventually("end the protection of the old data", || {
-                    volume::remove_marker(&self.context.data_dir)
-                });
+                let end_protection = volume::write_eventually(
+                    "remove the marker that protects the old data from deletion",
+                    || volume::remove_marker(&self.context.data_dir),
+                );
                 tokio::join!(end_protection, self.remove_learner_annotation());
                 pending::<()>().await;
             };
@@ -115,7 +116,7 @@ impl Promotion {
             let start = Instant::now();
             match self.request_promotion_from(voter, id, applied_index).await {
                 Ok(true) => {
-                    info!(by = voter.name, "promoted");
+                    info!(by = voter.name, "promoted this member to a voter");
                     self.context
                         .metrics
                         .membership_changed(MembershipChange::Promote, true, start.elapsed());
@@ -137,7 +138,7 @@ impl Promotion {
     ) -> Result<bool, EtcdError> {
         let mut client = self.context.connect_to(voter).await?;
         if let Some(applied_index) = applied_index {
-            let status = call("status of a voter", CALL_TIMEOUT, client.status()).await?;
+            let status = call("read the status of a voter", CALL_TIMEOUT, client.status()).await?;
             if !is_caught_up(applied_index, status.raft_applied_index()) {
                 return Ok(false);
             }
@@ -148,7 +149,7 @@ impl Promotion {
 
     async fn own_status(&self) -> Result<StatusResponse, EtcdError> {
         let mut client = self.context.connector.local().await?;
-        call("status of etcd", CALL_TIMEOUT, client.status()).await
+        call("read the status of etcd", CALL_TIMEOUT, client.status()).await
     }
 
     /// Waits until a majority lists this member as a voter, and nobody contradicts. Each member applies the
@@ -164,7 +165,10 @@ impl Promotion {
             }
             sleep(POLL_INTERVAL).await;
         }
-        info!("this member is a voter, as its own etcd and all members that answer confirm");
+        info!(
+            "the promotion is confirmed: this member's etcd and all reachable members list this member as a \
+             voter"
+        );
         self.context
             .kubernetes
             .normal_event(

@@ -118,7 +118,10 @@ impl Monitor {
             _ if quorum_lost => (
                 ConditionStatus::False,
                 condition::NO_QUORUM,
-                format!("etcd answers, but can't complete a linearizable read: {}", unreachable.unwrap_or("a quorum is missing, or doesn't keep up")),
+                format!(
+                    "etcd answers, but can't complete a linearizable read: {}",
+                    unreachable.unwrap_or("a quorum is missing, or responds too slowly")
+                ),
             ),
             Some(_) if alarms(answer).any(|(_, alarm)| alarm == Alarm::Corrupt) => (
                 ConditionStatus::False,

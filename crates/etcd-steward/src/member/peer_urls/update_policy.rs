@@ -45,8 +45,8 @@ impl fmt::Display for Refusal {
                  member, so that it rejoins with the new URLs"
             ),
             Self::SchemeChange => f.write_str(
-                "the cluster knows this member's peer URLs with another scheme: TLS between the peers of a \
-                 running cluster can't be switched this way",
+                "the cluster has recorded this member's peer URLs with another scheme (http or https): TLS \
+                 between the peers of a running cluster can't be switched by updating the URLs",
             ),
         }
     }

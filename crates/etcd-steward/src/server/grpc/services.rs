@@ -148,7 +148,7 @@ impl MaintenanceService for Api {
     ) -> Result<Response<RecordDefragmentationResponse>, Status> {
         let (request, own) = (request.into_inner(), &self.context.member.name);
         if request.member != *own {
-            let (parameter, message) = ("member", format!("this is the steward of {own}"));
+            let (parameter, message) = ("member", format!("must be {own}, the member of this steward"));
             return Err(ApiError::InvalidArgument { parameter, message }.into());
         }
         self.context
