@@ -49,7 +49,7 @@ sections:
     next: Check the stewards and the API server. etcd itself may be healthy.
   - reasons: [NotChecked]
     with: Inactive
-    meaning: The Etcd is hibernated. Its other conditions keep their last status, and also get this reason. The backup conditions do so only while the store and the backup keys stay the same. If the status is Unknown, the Etcd or EtcdUser is new, and no controller has reported on it yet.
+    meaning: The Etcd is hibernated. Its other conditions keep their last status, and also get this reason. The backup conditions keep their status only while the store and the backup keys stay the same. If the status is Unknown, the Etcd or EtcdUser is new, and no controller has reported on it yet.
     next: To start a hibernated cluster, run `druidctl wake NAME`.
 
 - title: Reconciling
@@ -254,7 +254,7 @@ sections:
     next: Remove the field, or use etcd 3.6.
   - reasons: [CertificatesRotating]
     with: "True"
-    meaning: The members [replace](../usage/tls.md#replace-certificates-and-cas) their certificates, or load other CAs, one after the other. The message shows the step, and the members that it waits for.
+    meaning: The members [replace](../usage/tls.md#replace-certificates-and-cas) their certificates, or load other CAs, one after the other. The message shows the current step, and the members that Druid is waiting for.
     next: Wait, and bring back members that don't serve.
   - reasons: [CertificateMissing]
     with: "False"
@@ -522,14 +522,14 @@ sections:
   entries:
   - reasons: [Serving]
     with: "True"
-    meaning: etcd answers, and knows its leader.
+    meaning: etcd answers, and reports a leader.
   - reasons: [LearnerCatchingUp]
     with: "False"
     meaning: The member is a learner. The message shows how many entries it is behind, and how much of the database it has received; `status.initialization` shows the percentage.
     next: Wait. If there is no progress, check the network between the members, and the log of the leader.
   - reasons: [NoLeader]
     with: "False"
-    meaning: etcd answers, but knows no leader.
+    meaning: etcd answers, but reports that it has no leader.
     next: Check the other members, and the network between them.
   - reasons: [QuorumMissing]
     with: "False"
@@ -691,7 +691,7 @@ sections:
   - reasons: [RecordUnwritable]
     with: "False"
     meaning: The steward can't record in the EtcdMember how this member gets its data.
-    next: Check the API server and the Role.
+    next: Check the API server, and the Role `druid.gardener.cloud:etcd:<etcd>`.
   - reasons: [ChainDamaged]
     with: "False"
     meaning: "The cluster has to be restored, but the snapshots don't form a chain. The message names the object and the missing revisions. No other snapshots cover these revisions: if they did, the steward would use them, and report what it skipped."
@@ -714,7 +714,7 @@ sections:
     next: Run `druidctl backups verify NAME`. If the backups are intact, free space on the volume.
   - reasons: [ManifestPending]
     with: "False"
-    meaning: The newest snapshot has no manifest yet, and signatures are required.
+    meaning: The newest snapshot has no snapshot manifest yet. That object contains the signature, and signatures are required.
     next: Wait. After a minute, the snapshot is treated as unsigned.
   - reasons: [BrokenOff]
     with: "False"
@@ -849,7 +849,7 @@ sections:
     next: "Set `spec.etcd.authentication` to true, which needs `peerUrlTls`, and [ends the lock-out](../usage/applications.md#if-druid-is-locked-out). Or set `spec.etcd.authSecretRef` to the login of a user with the role `root`."
   - reasons: [EtcdUnreachable]
     with: "False"
-    meaning: etcd doesn't answer, or the watch has ended.
+    meaning: etcd doesn't answer, or the steward's watch of etcd's changes has ended.
     next: Check the member.
   - reasons: [SnapshotDamaged]
     with: "False"
@@ -869,11 +869,11 @@ sections:
     next: Check the volume of the member, and run `druidctl logs NAME --member MEMBER -c etcd-steward`.
   - reasons: [Panicked]
     with: "False"
-    meaning: A bug in the steward interrupted the backups, which start again.
-    next: Report it with the steward's log.
+    meaning: A bug in the steward interrupted the backups. The steward resumes them automatically.
+    next: Report the bug, and attach the steward's log.
   - reasons: [Timeout]
     with: "False"
-    meaning: Fetching a full snapshot took longer than `etcdSnapshotTimeout`, or the watch of etcd was more than a minute late.
+    meaning: Fetching a full snapshot took longer than `etcdSnapshotTimeout`, or the steward's watch of etcd's changes was more than a minute late.
     next: Increase the timeout; check the disk.
   - reasons: [Compacted]
     with: "False"
@@ -886,7 +886,7 @@ sections:
   - reasons: [NotOwner]
     with: "False"
     meaning: This member is no longer the leader.
-    next: The steward of the new leader continues.
+    next: The steward of the new leader continues the backups.
   - reasons: [Abandoned]
     with: "False"
     meaning: A snapshot that several callers were waiting for failed.
@@ -917,15 +917,15 @@ sections:
 - title: MembersResponsive
   subject: Etcd
   conditions: [MembersResponsive]
-  about: This condition exists only while etcd's own metrics show a delay that is longer than its heartbeats allow, by default 100 ms. Such a delay slows writes down, and causes elections.
+  about: This condition exists only while etcd's own metrics show a delay that is longer than etcd's heartbeat interval allows, by default 100 ms. Such a delay slows writes down, and causes elections.
   entries:
   - reasons: [SlowDisk]
     with: "False"
-    meaning: For half a minute, a sync of the member's write-ahead log has taken longer than a heartbeat, on average.
+    meaning: For half a minute, a sync of the member's write-ahead log has taken longer than etcd's heartbeat interval, on average.
     next: Find out what else uses the member's disk. `kubectl get pod POD -o wide` shows its node. Or move to a [faster storage class](../usage/members.md#change-the-storage-class-or-shrink-volumes).
   - reasons: [SlowNetwork]
     with: "False"
-    meaning: For a minute, round trips between members have taken longer than one and a half heartbeats. The message names a member if all slow links involve that member. Light packet loss doesn't reach this threshold.
+    meaning: For a minute, round trips between members have taken longer than one and a half heartbeat intervals. The message names a member if all slow links involve that member. Light packet loss doesn't reach this threshold.
     next: Check the network of the member's node, including packet loss, and the CPU limit of etcd. `kubectl get pod POD -o wide` shows the node. For members that are far apart, raise etcd's `heartbeat-interval`.
 
 - title: HistoryCompacted
@@ -1008,7 +1008,7 @@ sections:
     meaning: The task is rejected. The message lists every reason.
   - reasons: [WaitingForOtherTask]
     with: Admitted is Unknown
-    meaning: Another task of this Etcd runs first.
+    meaning: The task is waiting for another task of this Etcd to finish.
   - reasons: [Running]
     with: Progressing is True
     meaning: The task is running.

@@ -51,7 +51,7 @@ sections:
     meaning: A Secret can't be read.
     next: Check the API server and the permissions.
   - reasons: [InvalidSpec]
-    meaning: A quantity, a duration, a schedule, a port, a provider, a reference or an option of etcd is invalid; or the cluster [can't be changed](../usage/clusters.md#what-you-cant-change) like this. Nothing of the change is applied, unless only `storageCapacity` is too low. Certificates are still renewed, and the Etcd can still hibernate.
+    meaning: A quantity, a duration, a schedule, a port, a provider, a reference or an option of etcd is invalid; or the cluster [can't be changed](../usage/clusters.md#what-you-cant-change) like this. No part of the change is applied, unless the only problem is that `storageCapacity` is too low. Certificates are still renewed, and the Etcd can still hibernate.
     next: Correct the spec. The controller doesn't retry until the spec changes.
   - reasons: [MemberCannotFollow]
     meaning: All objects are applied, but a member reports that it can't run with its newest configuration.
@@ -108,7 +108,7 @@ sections:
     next: Remove it with the command in the message.
   - reasons: [VolumeNotEnlarged]
     meaning: A volume can't be enlarged, or the API server would refuse the StatefulSet that has the new size or class. All other changes are applied.
-    next: Allow the expansion in the storage class, change `storageClass` too, or revert `storageCapacity`. Or correct the policy or quota that the message names.
+    next: Set `allowVolumeExpansion` in the StorageClass, change `storageClass` too, or revert `storageCapacity`. Or correct the policy or quota that the message names.
   - reasons: [FinalSnapshotFailed]
     meaning: The Etcd can't hibernate, because its final snapshot failed, or because after 5 minutes the members still aren't configured for the store in the spec. The members keep serving.
     next: Repair the backups, as the message says. To continue without a snapshot, set the annotation `druid.gardener.cloud/skip-snapshot`.
@@ -156,7 +156,7 @@ sections:
     next: Set `spec.backup.store`.
   - reasons: [EtcdNotReady]
     with: ERR_ETCD_NOT_READY
-    meaning: The condition Ready of the Etcd isn't True, or it is scaled to 0.
+    meaning: The condition Ready of the Etcd isn't True, or the Etcd is scaled to 0.
     next: Run `druidctl status NAME` to see why.
   - reasons: [NotAllMembersReady]
     with: ERR_ETCD_NOT_READY
@@ -171,8 +171,8 @@ sections:
     next: Give the task another name, or raise `spec.intentGeneration`, which is 1 by default for a task that discards data.
   - reasons: [Preempted]
     with: ERR_OPERATION_CANCELLED
-    meaning: A recovery has locked the Etcd. A proof also ends when the cluster is restored or its store changes.
-    next: Create the task again afterwards.
+    meaning: A recovery has locked the Etcd. A test restore of the backups also ends with this reason when the cluster is restored or its store changes.
+    next: Create the task again when the recovery, the restore or the change of the store has finished.
   - reasons: [ApiServer]
     with: ERR_API_SERVER
     meaning: The API server refused a request, or didn't answer.
@@ -234,11 +234,11 @@ sections:
     next: "[Start those members without their data](../usage/recovery.md)."
   - reasons: [RecoverySourceMissing, RevisionNotReached, RecoverySourceUnusable, ChainDamaged, ConsentMismatch]
     with: ERR_RECOVERY
-    meaning: The chosen source can't be used.
+    meaning: The chosen recovery source can't be used.
     next: Choose another source from `status.result`, or accept a gap with `minRevision`.
   - reasons: [RecoverySourceUnchecked]
     with: ERR_RECOVERY
-    meaning: The chosen source couldn't be read completely.
+    meaning: The chosen recovery source couldn't be read completely.
     next: Repair the access to the source. Unless the task has already failed, it retries.
   - reasons: [ClusterIDMismatch]
     with: ERR_RECOVERY
@@ -254,7 +254,7 @@ sections:
     next: Create another task.
   - reasons: [MembersNotJoined]
     with: ERR_RECOVERY
-    meaning: The new cluster serves, but a member hasn't joined it within 30 minutes for each member that serves.
+    meaning: The new cluster serves, but a member hasn't joined it in time. The limit is 30 minutes multiplied by the number of serving members.
     next: See the conditions of that member. No further recovery is needed.
   - reasons: [PointNotRestorable]
     with: ERR_REWIND
@@ -345,8 +345,8 @@ sections:
     meaning: The Secret `druid-<controller>-client` of the controller doesn't exist.
     next: Check whether the etcd-controller runs in this namespace.
   - reasons: [StewardConnection]
-    meaning: The address or the certificate is invalid.
-    next: Check the content of the Secret.
+    meaning: The steward's address or the controller's client certificate is invalid.
+    next: Check the content of the controller's Secret `druid-<controller>-client`.
   - reasons: [StewardUnreachable]
     meaning: The steward doesn't answer.
     next: Check the pod, network policies and `spec.backup.port`.
@@ -456,10 +456,10 @@ sections:
     meaning: A member has never started, or is a learner that is still catching up. Maintenance needs all members.
     next: Check the conditions `Initialized` and `Ready` of the member.
   - reasons: [MemberBehind]
-    meaning: The last member that was defragmented doesn't catch up. The others were skipped.
-    next: Check its disk and network.
+    meaning: The last member that was defragmented doesn't catch up. The remaining members weren't defragmented.
+    next: Check that member's disk and network.
   - reasons: [NoLeader]
-    meaning: A member knows no leader.
+    meaning: A member reports that it has no leader.
     next: Check the other members, and the network between them.
   - reasons: [NoSuccessor]
     meaning: The leadership can't be moved, because no other member votes, serves and has caught up.
@@ -478,7 +478,7 @@ sections:
     next: Wait; check the disk.
   - reasons: [VersionTooLate]
     meaning: etcd can't convert the data of the member in the message for the requested version.
-    next: Go back by one minor version at a time.
+    next: Downgrade etcd by one minor version at a time.
   - reasons: [DowngradeNotCancelled]
     meaning: etcd is still converting its data for an earlier version, although the downgrade was cancelled.
     next: "Wait: the etcd-controller tries again. If this persists, check whether the cluster has a leader."

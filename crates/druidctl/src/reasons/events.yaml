@@ -48,7 +48,7 @@ sections:
     meaning: The final snapshot is stored, and the pods are deleted.
   - reasons: [NotManaged]
     with: Warning
-    meaning: Somebody has requested another CA, but the Etcd has no [managed certificates](../usage/tls.md#set-up-tls).
+    meaning: Somebody has requested a new CA, but the Etcd has no [managed certificates](../usage/tls.md#set-up-tls).
   - reasons: [SecretDeleted]
     with: Warning
     meaning: Somebody has deleted a [protected Secret](../usage/protection.md#secrets). The Secret keeps working until the Etcd is deleted or no longer references it, and then disappears.
@@ -80,7 +80,7 @@ sections:
     meaning: A database has grown so much that its volume will soon lack room for a defragmentation or a restore. The message gives the volume size that the quota requires.
   - reasons: [MemberNotReady]
     with: Normal, Warning
-    meaning: An existing member doesn't serve. The Event is Normal if Druid has announced the stop. It is also Normal if the member's claim was deleted together with its pod, as `druidctl replace` does, and the other members have a quorum. A Warning follows when a fault is found, or after 5 minutes (30 minutes if a database is being copied or rewritten).
+    meaning: An existing member doesn't serve. The Event is Normal if Druid has planned to stop the member. It is also Normal if the member's claim was deleted together with its pod, as `druidctl replace` does, and the other members have a quorum. A Warning follows when a fault is found, or after 5 minutes (30 minutes if a database is being copied or rewritten).
     next: After a Warning, run `druidctl status NAME`.
   - reasons: [QuorumLost, BackupFailed]
     with: Normal, Warning
@@ -104,7 +104,7 @@ sections:
     meaning: A task of this Etcd has ended.
   - reasons: [RecoveryAbandoned]
     with: Warning
-    meaning: The task of a recovery was deleted by force, so the Etcd was unlocked.
+    meaning: A recovery task was deleted by force, so the Etcd was unlocked.
   - reasons: [Undecodable]
     with: Warning
     meaning: "This version of Druid can't decode the object. An Etcd or a task also gets a condition with this reason, unless a validation rule of the CRD can't be evaluated for the field: then the API server refuses any status."
@@ -175,7 +175,7 @@ sections:
     meaning: The newest backups can't be read back.
   - reasons: [Verified]
     with: Normal
-    meaning: The newest chain is intact again.
+    meaning: The newest chain of backups (a full snapshot and its delta snapshots) is intact again.
   - reasons: [KeysCollapsed]
     with: Warning
     meaning: The newest full snapshot lacks most of the keys of the previous one, and no delta snapshot explains this; see [BackupPlausible](../reference/conditions.md#backupplausible-of-an-etcdmember). Published again for each such full snapshot.
@@ -259,8 +259,8 @@ sections:
     with: New
     meaning: The member's data is outdated, for example because its volume was reverted to an earlier state. The member rejoins.
   - reasons: [DBValidationFailed]
-    with: unchanged
-    meaning: The data directory is missing or damaged, and the message shows where. The member is restored or rejoins.
+    with: unchanged, New, Initializing/Restoration
+    meaning: The member's data directory is damaged or missing. If the check of the data finds damage, the steward first records this reason without a change of state, and the message describes the damage. A missing data directory, as on an empty volume, isn't checked. In both cases, the member then changes state with this reason, to `New` if it rejoins the cluster as a learner, or to `Initializing/Restoration` if it restores the backups.
   - reasons: [RestoreSource]
     with: Initializing/Restoration
     meaning: The member restores the backups that `spec.restoreFrom` names.
@@ -275,7 +275,7 @@ sections:
     meaning: etcd runs on the restored data.
   - reasons: [WaitingToJoinAsLearner]
     with: Starting/PendingLearner
-    meaning: The member requests to join.
+    meaning: The member is asking to join the cluster as a learner.
   - reasons: [JoinedAsLearner]
     with: Starting/Learner
     meaning: The member has joined, and is catching up.
@@ -290,4 +290,4 @@ sections:
     meaning: etcd runs for the first time.
   - reasons: [GainedClusterLeadership, LostClusterLeadership]
     with: Started/Leader, Started/Follower
-    meaning: There was an election. If there are many, check disk latency, network latency and CPU limits.
+    meaning: There was an election. If elections are frequent, check disk latency, network latency and CPU limits.
