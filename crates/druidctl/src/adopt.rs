@@ -108,7 +108,7 @@ pub(crate) struct Args {
     /// pod. Without --move, the command then creates nothing.
     #[arg(long)]
     skip_trial: bool,
-    /// How long the command may run, like 1h. After that, the move is paused until you run the command again.
+    /// How long the command may run, like 1h. After the timeout, the move is paused until you run the command again.
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = time_flags::duration)]
     timeout: Duration,
     /// Print a report as json or yaml, instead of the Etcd manifest.

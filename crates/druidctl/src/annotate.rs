@@ -33,7 +33,7 @@ pub(crate) struct ReconcileArgs {
     /// Like --wait, but without a timeout.
     #[arg(short = 'W', long)]
     watch: bool,
-    /// How long --wait waits at most.
+    /// Maximum time to wait with --wait.
     #[arg(short, long, value_name = "DURATION", default_value = "5m", value_parser = time_flags::duration)]
     timeout: Duration,
 }

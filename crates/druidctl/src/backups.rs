@@ -113,8 +113,9 @@ async fn call(target: &Target, verb: &str, flags: Vec<String>, format: Format) -
         _ => toolbox(target, &pods).await?.run(&target.scope, program).await?,
     };
     if format == Format::Yaml && !text.is_empty() {
-        text = format
-            .encode(&serde_json::from_str::<Value>(&text).map_err(io_error("read the steward's answer"))?)?;
+        text = format.encode(
+            &serde_json::from_str::<Value>(&text).map_err(io_error("parse the output of etcd-steward"))?,
+        )?;
     }
     output::print(&text)?;
     match code {
@@ -169,8 +170,8 @@ fn has_store(container: &Container, store: &StoreSpec) -> bool {
 
 /// The inputs of the Etcd's retention. The rules themselves are the steward's.
 fn retention_flags(target: &Target) -> Result<Vec<String>> {
-    let retention =
-        Retention::of(&target.etcd.spec.backup).map_err(io_error("read the retention in spec.backup"))?;
+    let retention = Retention::of(&target.etcd.spec.backup)
+        .map_err(io_error("read the retention policy in spec.backup"))?;
     let mut flags = retention.flags();
     flags.extend(own_backups_flag(&target.etcd));
     flags.extend(retention.period.is_none().then(|| "--keep-all".to_owned()));

@@ -120,7 +120,8 @@ impl Connection {
         if strip_type(text, types).is_none() {
             return match &self.namespace {
                 Some(flag) if flag != prefix => refuse(format!(
-                    "{text} means namespace {prefix}, but --namespace is {flag}"
+                    "{text} means namespace {prefix}, but --namespace is {flag}: remove the flag, or the \
+                     namespace in the argument"
                 )),
                 _ => read(scope.in_namespace(prefix), name).await,
             };
@@ -211,7 +212,8 @@ mod tests {
             (
                 Some("shop"),
                 "lab/main",
-                "lab/main means namespace lab, but --namespace is shop",
+                "lab/main means namespace lab, but --namespace is shop: remove the flag, or the namespace in the \
+                 argument",
             ),
         ] {
             let (connection, scope) = connect(&server, flag);

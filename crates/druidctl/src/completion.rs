@@ -35,7 +35,7 @@ pub(crate) fn run(args: &Args) -> Result<Outcome> {
     if let Some(shell) = Shells::builtins().completer(&args.shell) {
         shell
             .write_registration(VARIABLE, "druidctl", "druidctl", "druidctl", &mut script)
-            .map_err(io_error("write the script"))?;
+            .map_err(io_error("write the completion script"))?;
     }
     output::relay(&script).map(|()| Outcome::Success)
 }

@@ -27,15 +27,15 @@ pub(crate) type Result<T, E = CtlError> = std::result::Result<T, E>;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CtlError {
     /// There is no usable kubeconfig.
-    #[error("find the Kubernetes API server: {0}")]
+    #[error("failed to find the Kubernetes API server: {0}")]
     Connection(#[source] Box<dyn Error + Send + Sync>),
     /// The API server refused a request, or couldn't be reached.
-    #[error("{action}: {}", describe(.source))]
+    #[error("failed to {action}: {}", describe(.source))]
     Request {
         action: String,
         source: Box<kube::Error>,
     },
-    #[error("{action}: {source}")]
+    #[error("failed to {action}: {source}")]
     Io {
         action: String,
         source: Box<dyn Error + Send + Sync>,

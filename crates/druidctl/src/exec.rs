@@ -79,7 +79,7 @@ async fn forward(stream: Option<impl AsyncRead + Unpin>, sink: Sink<'_>) -> Resu
     while stream
         .read_until(b'\n', &mut line)
         .await
-        .map_err(io_error("read from the pod"))?
+        .map_err(io_error("read the program's output from the pod"))?
         > 0
     {
         sink(&line)?;

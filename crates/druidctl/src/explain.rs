@@ -72,7 +72,7 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     }
     if has_placeholders {
         page.line(&[
-            Tone::Faint.of("Add the name of your Etcd to this command to get commands that you can paste.")
+            Tone::Faint.of("Pass the name of your Etcd as a second argument to fill in the placeholders.")
         ]);
     }
     page.print().map(|()| Outcome::Success)

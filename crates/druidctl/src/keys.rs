@@ -63,7 +63,7 @@ pub(crate) struct TopArgs {
     /// Number of rows in each list. Default: as many as fit in 30 lines.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     limit: Option<u16>,
-    /// How long to count writes for. Default: 10s.
+    /// How long to watch the cluster to measure the write rate. Default: 10s.
     #[arg(long, value_name = "DURATION", conflicts_with_all = ["at", "timeline"], value_parser = time_flags::seconds::<u16, 0>)]
     sample: Option<u16>,
 }

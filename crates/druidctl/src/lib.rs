@@ -83,5 +83,7 @@ fn run_command() -> ExitCode {
 
 fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(io_error("start the runtime"))?.block_on(work)
+    runtime
+        .map_err(io_error("start the async runtime"))?
+        .block_on(work)
 }

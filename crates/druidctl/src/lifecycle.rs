@@ -185,7 +185,8 @@ pub(crate) async fn takeover(connection: &Connection, args: &TakeoverArgs) -> Re
     let target = connection.etcd(&args.edit.name).await?;
     let Some(before) = target.etcd.condition(taken_over::TYPE) else {
         return refuse(format!(
-            "Etcd {} has no condition TakenOver: it isn't from etcd-druid, or Druid hasn't seen it yet",
+            "Etcd {} has no condition TakenOver: either etcd-druid didn't create this cluster, or Druid \
+             hasn't reconciled the Etcd yet",
             target.name
         ));
     };
@@ -219,7 +220,7 @@ pub(crate) async fn takeover(connection: &Connection, args: &TakeoverArgs) -> Re
     }
     let consequence = format!(
         "The pods of Etcd {} will be replaced with {operator}'s pods, one at a time. A cluster with only \
-         one member is unavailable meanwhile.",
+         one member is unavailable while its pod is replaced.",
         target.path()
     );
     let end = follow(&target, |etcd| {

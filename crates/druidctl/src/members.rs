@@ -67,7 +67,7 @@ pub(crate) async fn promote(connection: &Connection, args: &PromoteArgs) -> Resu
         .and_then(|voter| voter.id.clone())
     else {
         return refuse(format!(
-            "{} can't become the leader, because it isn't serving or isn't a voter: see \
+            "member {} can't become the leader, because it isn't serving or isn't a voter: see \
              `druidctl status {}`",
             member.name,
             target.path()
@@ -103,7 +103,7 @@ pub(crate) async fn replace(connection: &Connection, args: &ReplaceArgs) -> Resu
     let claim: Option<PersistentVolumeClaim> = target.scope.get(&member.claim).await?;
     if !args.change.dry_run {
         let consequence = format!(
-            "The volume claim {}/{} will be deleted. {} then gets the data from the other members.",
+            "The volume claim {}/{} will be deleted. Member {} then gets the data from the other members.",
             target.scope.namespace, member.claim, member.name
         );
         args.consent.confirm_loss(&consequence, &member.name)?;
@@ -131,7 +131,7 @@ pub(crate) async fn restart(
     let pod = pod_of(target, member).await?;
     if !change.dry_run && !others_have_quorum(&target.etcd, &target.pods().await?, member) {
         consent.confirm(&format!(
-            "Etcd {} has no quorum without {}, so clients aren't served meanwhile.",
+            "Etcd {} has no quorum without member {}, so clients aren't served while that member restarts.",
             target.path(),
             member.name
         ))?;
@@ -224,7 +224,7 @@ async fn check_replaceable(target: &Target, member: &Member) -> Result<()> {
     let record = records.iter().find(|record| record.name_any() == member.name);
     match obstacle(&target.etcd, &target.pods().await?, member, record) {
         Some(obstacle) => refuse(format!(
-            "{} can't be replaced: {obstacle}. See `druidctl status {}`",
+            "member {} can't be replaced: {obstacle}. See `druidctl status {}`",
             member.name,
             target.path()
         )),

@@ -99,7 +99,7 @@ pub(crate) async fn watch<K: Kind, T>(
             Err(_) => failures += 1,
         }
     }
-    refuse(format!("{action}: the watch has ended"))
+    refuse(format!("failed to {action}: the watch ended unexpectedly"))
 }
 
 #[cfg(test)]

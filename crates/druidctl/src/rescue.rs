@@ -55,7 +55,8 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     if args.write && (pod.is_some() || target.etcd.spec.replicas > 0) {
         if pod.as_deref().is_some_and(is_ready) {
             return refuse(format!(
-                "{} serves from this volume: leave out --write, or hibernate the Etcd",
+                "member {} is serving from this volume, so the volume can't be mounted for writing: leave \
+                 out --write, or hibernate the Etcd",
                 member.name
             ));
         }

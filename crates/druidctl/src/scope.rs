@@ -116,7 +116,7 @@ impl Scope {
             .create(&PostParams::default(), &review)
             .await;
         let status = reviewed
-            .map_err(request_error(format!("ask for your rights on {resource}")))?
+            .map_err(request_error(format!("check your permissions for {resource}")))?
             .status;
         Ok(status.is_some_and(|status| status.allowed))
     }

@@ -258,8 +258,9 @@ pub(crate) fn outcome(task: &EtcdOpsTask) -> Option<Outcome> {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TimelineArgs {
-    /// The timeline in which to look up a time or a revision, as `backups list` shows it. Default: the Etcd's newest
-    /// timeline that had started by that point.
+    /// The timeline in which to look up a time or a revision, as `backups list` shows it. Each restore, recovery or
+    /// rewind begins a new timeline of backups. Default: the Etcd's newest timeline that had started by that time
+    /// or revision.
     #[arg(long, value_name = "ID")]
     pub(crate) timeline: Option<String>,
 }
@@ -311,13 +312,13 @@ mod tests {
         for (status, want, end) in [
             (Value::Null, "waiting for the opstask-controller", None),
             (
-                json!({"state": "Pending", "progress": "waits for task a"}),
-                "Pending: waits for task a",
+                json!({"state": "Pending", "progress": "waiting for task a to finish"}),
+                "Pending: waiting for task a to finish",
                 None,
             ),
             (
                 json!({"state": "InProgress", "progress": "40%", "lastOperation": {
-                    "type": "Execution", "state": "InProgress", "description": "under way"}}),
+                    "type": "Execution", "state": "InProgress", "description": "started"}}),
                 "InProgress: 40%",
                 None,
             ),

@@ -110,7 +110,10 @@ fn an_unreachable_api_server_exits_with_2() {
             .unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{command}: {stderr}");
-        assert!(stderr.starts_with("druidctl: read Etcd main: "), "{stderr}");
+        assert!(
+            stderr.starts_with("druidctl: failed to read Etcd main: "),
+            "{stderr}"
+        );
     }
 }
 
@@ -152,7 +155,10 @@ fn the_request_goes_where_the_list_of_kubeconfigs_and_the_flags_say() {
         .output()
         .unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(stderr.starts_with("druidctl: read Etcd main: "), "{stderr}");
+    assert!(
+        stderr.starts_with("druidctl: failed to read Etcd main: "),
+        "{stderr}"
+    );
     let request = request.join().unwrap();
     for part in [
         "/namespaces/shop/etcds/main",

@@ -140,7 +140,7 @@ fn describe(
         .iter()
         .find(|(_, answer)| cluster(answer) != cluster(newest))
     {
-        return Err(format!("{pod} and {other} belong to different clusters"));
+        return Err(format!("pods {pod} and {other} belong to different clusters"));
     }
     let members = newest.members.iter().map(|listed| {
         let own = answers

@@ -102,7 +102,9 @@ pub(super) fn forward(facts: &Facts, is_dns_settled: bool) -> Next {
 }
 
 fn no_quorum(cause: &str) -> Next {
-    Next::Wait(format!("no member answers with a quorum: {cause}"))
+    Next::Wait(format!(
+        "no member answers, or the cluster has no quorum: {cause}"
+    ))
 }
 
 /// The steps up to the creation of the Etcd. They are checked in each round, and repeated if a tool has reverted them.
@@ -287,7 +289,7 @@ fn await_backup(facts: &Facts, cluster: &Cluster) -> Option<Next> {
     });
     (!is_stored).then(|| {
         Next::Wait(format!(
-            "Etcd {} has to store a backup first: {cause}",
+            "Etcd {} has to store a backup before the move continues: {cause}",
             facts.name()
         ))
     })
@@ -336,7 +338,8 @@ fn stop_next(facts: &Facts, is_dns_settled: bool) -> Option<Next> {
         .flat_map(kube::ResourceExt::owner_references);
     Some(if owners.any(|owner| owner.uid == uid) {
         Next::Wait(
-            "the StatefulSet still owns the old volume claims, and Kubernetes has to release them first"
+            "the StatefulSet still owns the old volume claims, and the move continues when Kubernetes has \
+             removed these owner references"
                 .to_owned(),
         )
     } else if is_dns_settled {
@@ -363,7 +366,7 @@ fn end_join(facts: &Facts) -> Next {
         );
     }
     if let Some(rollback) = facts.etcd.rollback() {
-        let remedy = "Then run this command again.";
+        let remedy = "Fix the cause of this rollback, and then run this command again.";
         return Next::Blocked(vec![Reason::Pod.because(&rollback.message, remedy)]);
     }
     if !is_settled(&facts.etcd) {

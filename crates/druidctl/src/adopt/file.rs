@@ -40,7 +40,7 @@ pub(super) fn read_unchecked(path: &Path) -> Result<Value> {
 fn read_with(path: &Path, parse: fn(&str) -> Result<Value, String>) -> Result<Value> {
     let action = format!("read {}", path.display());
     let text = saved_text::read(path).map_err(io_error(&action))?;
-    parse(&text).map_err(|cause| CtlError::Refused(format!("{action}: {cause}")))
+    parse(&text).map_err(|cause| CtlError::Refused(format!("failed to {action}: {cause}")))
 }
 
 /// Leaves out the status, which a file has if kubectl has printed it.
@@ -92,7 +92,7 @@ fn check_type(etcd: &Value) -> Result<(), String> {
 fn check_metadata(metadata: &Value) -> Result<(), String> {
     if !metadata.is_object() && !metadata.is_null() {
         return Err(format!(
-            "metadata is {metadata}: write it like `metadata: {{name: main}}`"
+            "metadata must be a map, but is {metadata}: write it like `metadata: {{name: main}}`"
         ));
     }
     if let Some(name) = metadata.get("name").filter(|name| !name.is_null())
@@ -115,7 +115,7 @@ pub(super) fn overridden(facts: &Facts) -> Vec<String> {
         );
         (written != own).then(|| {
             format!(
-                "Your manifest sets {written} as {}, but druidctl uses {own} instead.",
+                "Your manifest specifies {written} for the field {}, but druidctl uses {own} instead.",
                 path.join(".")
             )
         })

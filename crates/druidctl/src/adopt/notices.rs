@@ -44,7 +44,7 @@ fn pod_names(facts: &Facts) -> Option<String> {
         };
         return Some(format!(
             "The DNS names of the old pods, like {example}, will stop resolving when those pods stop. \
-             Switch clients that use these names to a Service first, {why}."
+             Before the move, switch clients that use these names to a Service, {why}."
         ));
     }
     (!source.ordinals().is_empty()).then(|| {
@@ -80,7 +80,7 @@ fn services(facts: &Facts) -> Vec<String> {
             found.push(format!(
                 "Service {name} won't be pointed at the new members, because it selects only some of the \
                  old pods, or doesn't expose the client port. It will lose the old pods as endpoints, so \
-                 switch its clients to another Service first."
+                 switch its clients to another Service before the move."
             ));
         }
     }
@@ -110,8 +110,8 @@ fn advertised_urls(facts: &Facts) -> Option<String> {
     let has_own = facts.etcd.spec.etcd.additional_advertised_urls.is_some();
     (!lost.is_empty() && !has_own).then(|| {
         format!(
-            "The new members don't advertise {}. If clients ask etcd for its members, set \
-             spec.etcd.additionalAdvertisedURLs.",
+            "The new members don't advertise these client URLs of the old members: {}. If clients discover \
+             endpoints from etcd's member list, set spec.etcd.additionalAdvertisedURLs.",
             Vec::from_iter(lost).join(", ")
         )
     })
@@ -163,8 +163,8 @@ fn settings(facts: &Facts) -> Vec<String> {
     }
     if facts.source.option("advertise-client-urls").is_none() {
         found.push(
-            "The options of the old members weren't found in the StatefulSet. Compare them with the Etcd \
-             yourself."
+            "The options of the old members weren't found in the StatefulSet. Check yourself that the Etcd \
+             sets the same options."
                 .to_owned(),
         );
     }
@@ -182,8 +182,8 @@ fn nodes(facts: &Facts) -> Option<String> {
         .first()?;
     (usize::try_from(spec.replicas).ok()? > old).then(|| {
         format!(
-            "The podAntiAffinity requires nodes with {} different values of {}, whereas the old pods \
-             required only {old}. If there are fewer, the move can't finish.",
+            "The podAntiAffinity requires nodes with {} different values of the label {}, whereas the old \
+             pods required only {old}. If your nodes have fewer different values, the move can't finish.",
             spec.replicas, term.topology_key
         )
     })

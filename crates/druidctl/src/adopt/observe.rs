@@ -105,8 +105,8 @@ impl Observer {
         let written = self.wishes.etcd["metadata"]["name"].as_str();
         match (source.set.annotations().get(ADOPTED_BY), written) {
             (Some(begun), Some(written)) if begun != written => refuse(format!(
-                "StatefulSet {} is already being moved to Etcd {begun}, but your manifest names {written}: \
-                 correct the manifest, or run --abort without -f",
+                "StatefulSet {} is already being moved to Etcd {begun}, but your manifest names Etcd \
+                 {written}: correct the manifest, or run --abort without -f",
                 source.name
             )),
             (Some(begun), _) => Ok(begun.clone()),

@@ -90,7 +90,7 @@ pub(super) fn of_start(facts: &Facts) -> Vec<Obstacle> {
             found.extend(network::between_members(facts));
         }
         Err(cause) => found.push(Reason::NoQuorum.because(
-            format!("no member answers with a quorum: {cause}"),
+            format!("no member answers, or the cluster has no quorum: {cause}"),
             "Repair the cluster. If it needs a password or a certificate, set spec.etcd.authSecretRef or \
              spec.etcd.clientUrlTls.clientTLSSecretRef in your Etcd manifest (-f).",
         )),
@@ -143,7 +143,7 @@ fn of_settings(facts: &Facts) -> Vec<Obstacle> {
     if source.is_on("disaster-recovery") {
         found.push(Reason::DisasterRecovery.because(
             "old pods that restart during the move would form a second cluster from a snapshot",
-            "Upgrade the chart with disasterRecovery.enabled=false first.",
+            "Before the move, upgrade the Helm release with disasterRecovery.enabled=false.",
         ));
     }
     let mut wrong = |message: String, remedy: String| found.push(Reason::Setting.because(message, remedy));
@@ -251,14 +251,14 @@ fn of_member(facts: &Facts, cluster: &Cluster, member: &Member) -> Option<Obstac
             Reason::MemberAddress.because(
                 format!("member {label} doesn't advertise the DNS name of its pod to clients"),
                 format!(
-                    "Add a URL with {} to its advertise-client-urls.",
+                    "Add a URL with the host {} to the member's advertise-client-urls.",
                     host(&serving.pod)
                 ),
             )
         }),
         (_, Some(serving)) => Some(Reason::MemberAddress.because(
             format!(
-                "peers know member {label} as {}, not by the DNS name of its pod",
+                "the peer URLs of member {label} ({}) don't use the DNS name of its pod",
                 member.peer_urls.join(",")
             ),
             format!(

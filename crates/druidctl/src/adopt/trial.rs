@@ -102,7 +102,7 @@ pub(super) async fn run(observer: &Observer, facts: &Facts, findings: &mut Findi
             .map_or(is_interrupted, |uid| has_uid(etcd, uid))
     };
     clean_up(&observer.scope, &facts.source, is_own).await?;
-    result.unwrap_or_else(|| refuse("interrupted, and nothing was moved"))
+    result.unwrap_or_else(|| refuse("the trial was interrupted, and nothing was moved"))
 }
 
 /// Makes SIGINT end the process again, which it no longer does once tokio has caught it. A thread of its own sees the

@@ -44,12 +44,12 @@ pub(crate) fn ask(question: &str, flag: &str) -> Result<String> {
     let mut answer = String::new();
     if io::stdin()
         .read_line(&mut answer)
-        .map_err(io_error("read the answer"))?
+        .map_err(io_error("read your answer"))?
         == 0
     {
         write_to_stderr("\n");
         return refuse(format!(
-            "no answer, so nothing was changed: in a script, pass {flag}"
+            "the prompt got no answer, so nothing was changed: in a script, pass {flag}"
         ));
     }
     Ok(answer.trim().to_owned())

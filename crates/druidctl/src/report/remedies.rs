@@ -64,15 +64,15 @@ fn of_cause(problem: &Problem, etcd: &Etcd, database: u64) -> Option<String> {
             let remedy = other
                 .remedy_for_scheduling()
                 .filter(|_| problem.reason == member_fault::UNSCHEDULABLE)?;
-            Some(format!("To place the pod, {remedy}."))
+            Some(format!("To get the pod scheduled, {remedy}."))
         }
     }
 }
 
 pub(super) fn close_ports(etcd: &Etcd) -> String {
     if etcd.spec.network_policy.is_some() {
-        return "The ports will be closed once the spec is applied, and the peer port once all members of the \
-             cluster belong to this Etcd".to_owned();
+        return "Access will be restricted once the spec is applied. The peer port stays open until all members \
+             of the cluster belong to this Etcd".to_owned();
     }
     let command = patch(etcd, &json!({"networkPolicy": {"enabled": true}}));
     format!("If all clients are in the Etcd's namespace, restrict access with {command}")

@@ -92,7 +92,7 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         name(chosen),
         or_dash(chosen.revision),
         newer
-            .map(|newer| format!(", although {} has later ones", name(newer)))
+            .map(|newer| format!(", although {} contains later writes", name(newer)))
             .unwrap_or_default(),
     );
     args.consent.confirm_loss(&consequence, &target.name)?;

@@ -264,8 +264,16 @@ pub(super) async fn show_left_alone(target: &Target, task: &EtcdOpsTask, result:
 fn add_left_alone(page: &mut Page, result: &RestoreKeysResult, names: &KeyNames) {
     for (title, group, names) in [
         ("Attached to a lease, left alone", &result.leased, &names.leased),
-        ("Changed meanwhile, left alone", &result.changed, &names.changed),
-        ("Can't come back as before", &result.problems, &names.problems),
+        (
+            "Changed after the preview, left alone",
+            &result.changed,
+            &names.changed,
+        ),
+        (
+            "Can't be restored to the previous state",
+            &result.problems,
+            &names.problems,
+        ),
     ] {
         add_group(page, title, Tone::Warning, group, names);
     }

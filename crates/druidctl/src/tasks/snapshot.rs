@@ -37,7 +37,8 @@ pub(crate) struct Args {
     /// Accept the snapshot even if it contains far fewer keys than expected, so that it can replace older backups.
     #[arg(long, conflicts_with = "delta")]
     accept_fewer_keys: bool,
-    /// Timeout of the snapshot: at least 10s for a delta snapshot, and at least 2m for a full snapshot.
+    /// Time after which the snapshot fails: at least 10s. For a full snapshot, the API server also refuses anything
+    /// below 2m. Default: 15m, or 1m with --delta.
     #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<i32, 10>)]
     timeout: Option<i32>,
     /// Wait until the snapshot is stored or has failed. This is the default on a terminal.

@@ -80,9 +80,9 @@ fn slip(char: char, begins_node: bool) -> Option<(&'static str, &'static str)> {
             Some(("an invisible character", "delete it"))
         }
         '‘' | '’' | '“' | '”' | '„' if begins_node => {
-            Some(("a typographic quote", "type a plain one"))
+            Some(("a typographic quote", "type a plain quote"))
         }
-        _ if char.is_whitespace() && !char.is_ascii() => Some(("an unusual space", "type a plain one")),
+        _ if char.is_whitespace() && !char.is_ascii() => Some(("an unusual space", "type a plain space")),
         _ => None,
     }
 }

@@ -36,7 +36,10 @@ pub(super) fn of_ports(facts: &Facts) -> Vec<Obstacle> {
         } else if old_has_tls && !new_has_tls {
             found.push(Reason::Tls.because(
                 format!("the old members serve {users} with TLS, but the Etcd doesn't enable it"),
-                format!("Set spec.etcd.{field} to Secrets or an issuer of the same CA: see docs/usage/adoption.md#tls."),
+                format!(
+                    "Set spec.etcd.{field} to Secrets or an issuer with the old members' CA: see \
+                     docs/usage/adoption.md#tls."
+                ),
             ));
         } else if new_has_tls && !old_has_tls && facts.cluster.is_ok() {
             found.push(Reason::Tls.because(
@@ -49,7 +52,8 @@ pub(super) fn of_ports(facts: &Facts) -> Vec<Obstacle> {
         found.push(Reason::Tls.because(
             "the old members don't require client certificates, but the new members would",
             format!(
-                "Give the clients certificates, and the old members a trusted-ca-file, or {BY_SNAPSHOT}."
+                "Issue certificates to the clients and set trusted-ca-file on the old members, or \
+                 {BY_SNAPSHOT}."
             ),
         ));
     }

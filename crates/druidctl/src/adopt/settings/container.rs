@@ -34,7 +34,8 @@ pub(super) fn account_for(account: &mut Account, source: &Source) {
         of_container(account, source, key, value);
     }
     if source.script().is_some() {
-        let effect = "Druid starts etcd itself. Only etcd's options were read from the script, so check what else it does";
+        let effect = "Druid starts etcd itself. Only etcd's options were read from the script, so check what else \
+             the script does";
         account.dropped("command", effect);
     }
     variables(account, source);
@@ -93,7 +94,7 @@ fn ports(account: &mut Account, source: &Source) {
             ),
             None => account.needless(
                 &format!("containerPort {}", port.container_port),
-                "etcd's options say where it listens",
+                "etcd's options determine the ports on which etcd listens",
             ),
         }
     }
@@ -121,9 +122,9 @@ fn variables(account: &mut Account, source: &Source) {
                 own.map_or_else(of_env_from, for_any_container),
             );
         } else if OF_BITNAMI.contains(&variable.as_str()) || variable.starts_with("ETCDCTL_") {
-            account.needless(&name, "Only scripts and probes read it");
+            account.needless(&name, "Only scripts and probes read this variable");
         } else if source.refers_to(variable) {
-            account.needless(&name, "Its value is substituted into other settings");
+            account.needless(&name, "The variable's value is substituted into other settings");
         } else if !variable.starts_with("ETCD_") {
             account.dropped(&name, "If etcd needs a variable, set it in spec.etcd.env");
         }

@@ -144,12 +144,15 @@ fn other_option(account: &mut Account, old: Old<'_>, written: &Value, option: &s
         | "quota-backend-bytes"
         | "unsupported-arch" => {}
         _ if OFF.contains(&option) && !is_true(value) && value != "on" && value != "readonly" => {
-            account.needless(name, "It is off for the new members too");
+            account.needless(name, "This feature is off for the new members too");
         }
         "enable-pprof" => carry(account, option, true),
         "snapshot-count" => match value.parse::<i64>() {
             Ok(count) => carry(account, option, count),
-            Err(_) => account.dropped(name, "A script computes it, so set spec.etcd.snapshotCount"),
+            Err(_) => account.dropped(
+                name,
+                "A script computes the value, so set spec.etcd.snapshotCount",
+            ),
         },
         "peer-skip-client-san-verification" if written["etcd"]["peerUrlTls"].is_object() => {
             let field = ["etcd", "peerUrlTls", "skipClientSANVerification"];
@@ -161,7 +164,10 @@ fn other_option(account: &mut Account, old: Old<'_>, written: &Value, option: &s
             account.needless(name, "The new members serve metrics at the same port");
         }
         "config-file" if source.file(value).is_some() => {
-            account.needless(name, "The options in this file were read");
+            account.needless(
+                name,
+                "druidctl has read the options in this file, and reports on each of them separately",
+            );
         }
         _ if OF_MEMBER.contains(&option) || option.starts_with("discovery") => {
             account.needless(
@@ -173,7 +179,9 @@ fn other_option(account: &mut Account, old: Old<'_>, written: &Value, option: &s
         plain if etcd_options::field_of(plain).is_some() && !plain.ends_with("-transport-security") => {
             carry(account, option, value);
         }
-        _ if OF_BITNAMI.contains(&option) => account.needless(name, "Only Bitnami's scripts read it"),
+        _ if OF_BITNAMI.contains(&option) => {
+            account.needless(name, "Only Bitnami's scripts read this setting");
+        }
         _ => account.dropped(name, &effect(option)),
     }
 }
@@ -189,8 +197,8 @@ fn effect(option: &str) -> String {
              other certificates"
         }
         "config-file" => {
-            "The file doesn't come from a ConfigMap or Secret, so its options are unknown. Compare them \
-             with the Etcd yourself"
+            "The file doesn't come from a ConfigMap or Secret, so its options are unknown. Check yourself \
+             that the Etcd sets the same options"
         }
         "enable-v2" => "Clients of the v2 API stop working, and v2 keys aren't backed up",
         "listen-client-http-urls" => "The new members serve HTTP only on the client port",
@@ -198,7 +206,7 @@ fn effect(option: &str) -> String {
             return format!("The new members serve metrics and health by HTTP at port {ETCD_METRICS}");
         }
         "wal-dir" => "The new members keep the write-ahead log beside the database",
-        _ => "Druid doesn't know the option, or sets it itself",
+        _ => "This option is either unknown to Druid, or set by Druid itself",
     }
     .to_owned()
 }
@@ -225,7 +233,7 @@ fn password(account: &mut Account, old: Old<'_>, name: &str) {
 fn client_urls(account: &mut Account, source: &Source, name: &str, urls: &str) {
     let own = source.client_port();
     if own == 2379 {
-        account.needless(name, "The new members have the same port");
+        account.needless(name, "The new members listen on the same port");
     } else {
         account.carry(name, &["etcd", "clientPort"], own);
     }

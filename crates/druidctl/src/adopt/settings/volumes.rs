@@ -41,9 +41,9 @@ pub(super) fn account_for(account: &mut Account, source: &Source) {
                 "Each new member keeps its data in a claim of spec.storageClass",
             );
         } else if volume.empty_dir.is_some() {
-            account.needless(&name, "It is empty whenever a pod starts");
+            account.needless(&name, "This volume is empty whenever a pod starts");
         } else if mounts.any(|mount| source.reads_from(&mount.mount_path)) {
-            account.needless(&name, "It contains files that etcd's options refer to");
+            account.needless(&name, "This volume contains files that etcd's options refer to");
         } else {
             account.dropped(
                 &name,

@@ -46,7 +46,7 @@ fn a_slip_is_named() {
         ("  storage", "\u{2003} storage", "line 4 has an unusual space"),
         ("fast", "fast\u{200b}", "line 4 has an invisible character"),
         ("fast", "“fast”", "line 4 has a typographic quote"),
-        ("name: ", "name:", "metadata is \"name:main\""),
+        ("name: ", "name:", "must be a map, but is \"name:main\""),
         ("main", "My etcd", "metadata.name is \"My etcd\""),
         ("metadata", "metdata", "\"metdata\" is at the top level"),
         ("spec:", "kind: Secret\nspec:", "kind is \"Secret\""),

@@ -56,7 +56,7 @@ fn each_change_for_clients_is_said_only_if_it_comes() {
                     json!({"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]});
                 world.pod()["affinity"] = json!({"podAntiAffinity": apart});
             },
-            "3 different values of zone",
+            "3 different values of the label zone",
         ),
     ];
     for (change, text) in changes {

@@ -118,7 +118,8 @@ async fn as_peer(observer: &Observer, facts: &Facts, own: &Certificates, finding
         .filter_map(|option| Some(format!(" Their {option} admits only {}.", source.option(option)?)));
     findings.obstacles.push(Reason::Tls.because(
         format!(
-            "{} and a member with the certificates of spec.etcd.peerUrlTls don't accept each other: {cause}",
+            "pod {} and a member with the certificates of spec.etcd.peerUrlTls don't accept each other: \
+             {cause}",
             member.pod
         ),
         format!(

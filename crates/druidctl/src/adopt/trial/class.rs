@@ -132,9 +132,13 @@ pub(in crate::adopt) fn judge(
     }
     if let Some(class) = class.filter(|class| class.provisioner != NO_PROVISIONER) {
         return if free > 0 {
-            Verdict::Untried("a test claim would use up one of its pre-provisioned volumes".to_owned())
+            Verdict::Untried(
+                "a test claim would use up one of the class's pre-provisioned volumes".to_owned(),
+            )
         } else if class.reclaim_policy.as_deref() == Some("Retain") {
-            Verdict::Untried("its reclaim policy is Retain, so a test volume would stay behind".to_owned())
+            Verdict::Untried(
+                "the class's reclaim policy is Retain, so a test volume would stay behind".to_owned(),
+            )
         } else {
             Verdict::Unproven
         };

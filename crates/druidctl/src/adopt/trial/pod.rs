@@ -65,9 +65,7 @@ pub(super) async fn run(
                 findings.obstacles.push(fault(&status.message));
                 return Ok(());
             }
-            created => created
-                .map_err(request_error("create the pod of the trial"))?
-                .name_any(),
+            created => created.map_err(request_error("create the test pod"))?.name_any(),
         };
         let Some((failed, cause)) = await_start(scope, &name).await? else {
             return store::check(scope, &name, facts, findings).await;
@@ -83,7 +81,7 @@ pub(super) async fn run(
         preloaded.push(image);
         // A quota may have room for only one such pod.
         let deleted = delete_and_finalize(scope.api::<Pod>(), &name, &DeleteParams::default()).await;
-        deleted.map_err(io_error("delete the pod of the trial"))?;
+        deleted.map_err(io_error("delete the test pod"))?;
     }
 }
 
@@ -162,7 +160,7 @@ async fn add_preparations(pod: &mut Pod, target: &Target) -> Result<()> {
 
 /// Adds a claim like a member's, which Kubernetes deletes with the pod.
 fn add_claim(pod: &mut Pod, facts: &Facts) -> Result<()> {
-    let (wanted, action) = (&facts.etcd.spec, "describe the claim of the trial");
+    let (wanted, action) = (&facts.etcd.spec, "build the volume claim of the test pod");
     let size = quantity::from_bytes(wanted.storage_capacity().map_err(io_error(action))?);
     let claim = json!({
         "accessModes": ["ReadWriteOnce"],
@@ -188,7 +186,7 @@ async fn await_start(scope: &Scope, name: &str) -> Result<Option<(Box<Pod>, Stri
     let (progress, start) = (Progress::start(), Instant::now());
     loop {
         let Some(pod) = scope.get::<Pod>(name).await?.map(Box::new) else {
-            return refuse(format!("pod {name} of the trial was deleted"));
+            return refuse(format!("test pod {name} was deleted"));
         };
         if is_running(&pod, CONTAINER) {
             return Ok(None);

@@ -65,8 +65,8 @@ pub(super) fn judge(
 ) -> bool {
     let Some(nodes) = nodes else {
         let cause = format!(
-            "it can't be pulled ({cause}), and you lack the permission to list the nodes, to check that \
-             each has a copy"
+            "the image can't be pulled ({cause}), and you lack the permission to list the nodes, so it is \
+             unknown whether each node has a copy"
         );
         findings.not_tried(&format!("Image {image}"), &cause);
         return true;
@@ -79,8 +79,8 @@ pub(super) fn judge(
     let Some(lacking) = unlisted().find(|node| images(node).len() < MAX_LISTED_IMAGES) else {
         if unlisted().next().is_some() {
             let cause = format!(
-                "it can't be pulled ({cause}), and some nodes don't list all their images, so it is unknown \
-                 whether each has a copy"
+                "the image can't be pulled ({cause}), and some nodes don't list all their images, so it is \
+                 unknown whether each node has a copy"
             );
             findings.not_tried(&format!("Image {image}"), &cause);
         } else {

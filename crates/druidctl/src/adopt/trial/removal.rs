@@ -35,7 +35,7 @@ pub(in crate::adopt) async fn clean_up(
                 return Ok(());
             };
             let progress = Progress::start();
-            progress.show_on_terminal(&format!("deleting Etcd {} of the trial", etcd.name_any()));
+            progress.show_on_terminal(&format!("deleting the temporary Etcd {}", etcd.name_any()));
             if delete(scope, etcd, unchanged(etcd)).await? {
                 Box::pin(finish(scope, etcd)).await?;
             } else {
@@ -151,7 +151,7 @@ async fn delete<K: Kind>(scope: &Scope, object: &K, preconditions: Preconditions
         Err(kube::Error::Api(status)) if status.is_not_found() => Ok(true),
         Err(kube::Error::Api(status)) if status.is_conflict() => Ok(false),
         Err(error) => Err(request_error(format!(
-            "delete {} {name} of the trial",
+            "delete the temporary {} {name}",
             K::kind(&())
         ))(error)),
     }
