@@ -395,13 +395,15 @@ impl TaskController {
     /// The finalizer keeps a deleted task until its operation is cancelled.
     async fn ensure_finalizer(&self, task: EtcdOpsTask) -> Result<EtcdOpsTask, ReconcileError> {
         let added = finalizers::add(&self.context.client, &task, labels::finalizer::OPS_TASK).await;
-        Ok(added.map_err(request_error("add the finalizer"))?.unwrap_or(task))
+        Ok(added
+            .map_err(request_error("add the task's finalizer"))?
+            .unwrap_or(task))
     }
 
     /// Returns whether the task still existed.
     async fn remove_finalizer(&self, task: &EtcdOpsTask) -> Result<bool, ReconcileError> {
         let removed = finalizers::remove(&self.context.client, task, labels::finalizer::OPS_TASK).await;
-        let removed = removed.map_err(request_error("remove the finalizer"))?;
+        let removed = removed.map_err(request_error("remove the task's finalizer"))?;
         Ok(removed.is_some())
     }
 

@@ -138,7 +138,9 @@ fn status(copy: &EtcdCopyBackupsTask, task: Option<&EtcdOpsTask>) -> EtcdCopyBac
         ..found.clone()
     });
     let last_error = match (task, &of_task.state) {
-        (None, _) => Some("another EtcdOpsTask has this name: waiting until it is deleted".to_owned()),
+        (None, _) => Some(
+            "an unrelated EtcdOpsTask already has this name: waiting until that task is deleted".to_owned(),
+        ),
         (_, Some(TaskState::Succeeded)) => None,
         _ => of_task.last_errors.pop().map(|error| error.description),
     };

@@ -42,7 +42,7 @@ pub(crate) async fn live_queue(
     };
     // Tasks that can't be decoded never run, so they block no others.
     let tasks = list_filtered(&api, of_etcd, |other| is_same_queue(task, other)).await;
-    tasks.map_err(request_error("list the tasks of the queue"))
+    tasks.map_err(request_error("list the queued tasks"))
 }
 
 /// The objects that can be decoded and that `keep` accepts. They are read in pages, because a namespace may have

@@ -50,18 +50,18 @@ impl TaskMetrics {
             without_etcd: RecentLabels::new(MAX_WITHOUT_ETCD),
             tasks: registry.add(
                 "etcddruid_operator_tasks",
-                "Tasks that have ended",
+                "The number of tasks that have ended",
                 Family::default(),
             ),
             result_bytes: registry.add(
                 "etcddruid_operator_task_result_bytes",
-                "Bytes that tasks have stored as snapshots, before compression, copied, or reclaimed by \
-                 defragmentation",
+                "The bytes that tasks have processed: the uncompressed size of stored snapshots, the size \
+                 of copied backups, or the space that defragmentation has reclaimed",
                 Family::default(),
             ),
             durations: registry.add(
                 "etcddruid_operator_task_duration_seconds",
-                "From the start of a task's work to its end; 0 for rejected tasks",
+                "The time from the start of a task's work to its end, in seconds; 0 for rejected tasks",
                 Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS)),
             ),
         }

@@ -47,7 +47,7 @@ pub(crate) fn backup_store(etcd: &Etcd) -> Result<&StoreSpec, TaskError> {
             "backups of Etcd {} are off: set spec.backup.store",
             etcd.name_any()
         ),
-        Err(error) => format!("the backup store of Etcd {}: {error}", etcd.name_any()),
+        Err(error) => format!("the backup store of Etcd {} is invalid: {error}", etcd.name_any()),
     };
     Err(TaskError::permanent(
         "ERR_BACKUP_NOT_ENABLED",
@@ -101,7 +101,10 @@ pub(crate) fn awake(etcd: &Etcd) -> Result<(), TaskError> {
             .as_ref()
             .is_some_and(|status| status.replicas == Some(0))
     {
-        let message = format!("Etcd {} is scaled to zero", etcd.name_any());
+        let message = format!(
+            "Etcd {} is scaled to zero, but this task needs running members",
+            etcd.name_any()
+        );
         return Err(TaskError::permanent(NOT_READY_CODE, NOT_READY, message));
     }
     Ok(())
@@ -172,7 +175,8 @@ pub(crate) fn stewards_understand(
     stewards_have(
         members,
         PICK_TIMELINE,
-        "pick a timeline: update the pods first, or name a snapshot as the point",
+        "pick a timeline: update the Etcd's pods to this version of Druid, or name a snapshot instead of a \
+         time or a revision",
     )
 }
 
@@ -189,7 +193,7 @@ pub(crate) fn stewards_have(
     let Some(member) = members.iter().find(lacks_it) else {
         return Ok(());
     };
-    let message = format!("the steward of {} can't {lack}", member.name_any());
+    let message = format!("the steward of member {} can't {lack}", member.name_any());
     Err(TaskError::permanent(NOT_READY_CODE, STEWARD_OUTDATED, message))
 }
 

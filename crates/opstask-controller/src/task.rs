@@ -261,5 +261,7 @@ impl From<UnknownStoreProvider> for TaskError {
 
 /// The part of `spec.config` that a handler is registered for.
 pub(crate) fn own_config<T>(config: Option<&T>) -> Result<&T, TaskError> {
-    config.ok_or_else(|| TaskError::unsupported("the task is of another type".to_owned()))
+    config.ok_or_else(|| {
+        TaskError::unsupported("spec.config of the task lacks the settings for this type of task".to_owned())
+    })
 }

@@ -133,7 +133,7 @@ fn obstacle(etcd: &Etcd) -> Option<String> {
         return Some("a recovery was under way".to_owned());
     }
     if etcd.outdated_steward().is_some() {
-        return Some("a steward was outdated".to_owned());
+        return Some("a member ran an outdated version of the steward".to_owned());
     }
     if let Some(change) = membership_change(etcd) {
         return Some(format!("{change} was under way"));

@@ -72,7 +72,7 @@ fn done(compacted: Compacted, progress: &mut TaskProgress) -> Execution {
         ..
     } = compacted;
     let gain = describe_gain(replaced, saved_bytes);
-    let message = format!("stored and verified {name} up to revision {revision}: {gain}");
+    let message = format!("stored and verified snapshot {name} up to revision {revision}: {gain}");
     progress.message = format!("{} compacted", snapshots(replaced));
     progress.result.on_demand_snapshot_compaction = Some(SnapshotCompactionResult {
         snapshot: Some(SnapshotInfo {

@@ -136,7 +136,10 @@ impl OnDemandMaintenance {
             Ok(Some(operation)) => operation,
             Ok(None) => {
                 progress.operation_id = Some(work::operation::id(&steward, ""));
-                let message = format!("{}: the steward has restarted during the operation", steward.pod);
+                let message = format!(
+                    "the steward in pod {} has restarted during the operation",
+                    steward.pod
+                );
                 return Err(count_failure(
                     TaskError::transient(ERROR_CODE, CANCELLED, message),
                     progress,
@@ -231,8 +234,8 @@ fn config(context: &TaskContext) -> Result<&OnDemandMaintenanceConfig, TaskError
 /// Fails if Druid has created the task, and its reason has lapsed while it waited in the queue.
 fn still_due(task: &EtcdOpsTask, etcd: &Etcd) -> Result<(), TaskError> {
     if is_outdated(task, etcd, clock::now()) {
-        let message =
-            "the task has waited past its scheduled time, or the Etcd's schedule or threshold has changed";
+        let message = "the automatic defragmentation is no longer due: the task has waited past its scheduled time, \
+             or the Etcd's schedule or threshold has changed";
         return Err(TaskError::permanent(
             ERROR_CODE,
             "NoLongerDue",
@@ -275,7 +278,8 @@ fn defragment_request(
     request_id: String,
 ) -> Result<DefragmentRequest, TaskError> {
     let bytes = config.min_reclaimable.as_ref().map_or(Ok(0), quantity::bytes);
-    let bytes = bytes.map_err(|error| TaskError::unsupported(format!("minReclaimable: {error}")))?;
+    let bytes =
+        bytes.map_err(|error| TaskError::unsupported(format!("minReclaimable is invalid: {error}")))?;
     Ok(DefragmentRequest {
         min_reclaimable_bytes: bytes.try_into().unwrap_or(i64::MAX),
         min_quota_percent: config.min_quota_percent.map_or(0, i32::unsigned_abs),

@@ -150,7 +150,7 @@ impl VerifyBackups {
     ) -> Result<Execution, TaskError> {
         if etcd.spec.replicas == 0 {
             result(progress).hibernated = Some(true);
-            return Ok(skip_comparison("the Etcd hibernates", progress));
+            return Ok(skip_comparison("the Etcd is hibernated", progress));
         }
         let (steward, running) =
             if let Ok(Some(found)) = work::operation::find(&*self.stewards, etcd, progress).await {
@@ -175,12 +175,12 @@ impl VerifyBackups {
         Ok(
             match work::operation::check(ERROR_CODE, &steward, running, progress)? {
                 ControlFlow::Break(running) => {
-                    progress.message = format!("hashing the keys of {}", steward.pod);
+                    progress.message = format!("hashing the keys of the member in pod {}", steward.pod);
                     running
                 }
                 ControlFlow::Continue(Some(operation::Result::HashKeyspace(hash))) => {
                     let message = format!(
-                        "hashed the data of {} at revision {} (keys: {})",
+                        "hashed the data of the member in pod {} at revision {} (keys: {})",
                         steward.pod, hash.revision, hash.keys
                     );
                     result(progress).cluster = Some(KeyspaceHash {
@@ -218,9 +218,9 @@ impl VerifyBackups {
             work::operation::take_snapshot(&*self.stewards, etcd, &stewards, &request, progress).await?;
         Ok(match taken {
             ControlFlow::Break(running) => running,
-            ControlFlow::Continue(_) => {
-                progress.complete("the backups contain the hashed revision".to_owned())
-            }
+            ControlFlow::Continue(_) => progress.complete(
+                "the backups contain the revision at which the cluster's data was hashed".to_owned(),
+            ),
         })
     }
 
@@ -328,9 +328,9 @@ fn check_undisturbed(
                 .is_some_and(|time| time.0 > started)
         });
     let cause = if result.store != current_store(etcd) {
-        "spec.backup.store was changed during the proof"
+        "spec.backup.store was changed during the test restore"
     } else if is_restored {
-        "the cluster was restored during the proof"
+        "the cluster was restored from its backups during the test restore"
     } else {
         return Ok(());
     };

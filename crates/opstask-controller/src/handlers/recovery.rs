@@ -183,10 +183,12 @@ impl Handler for QuorumLossRecovery {
 
     fn recovery_hint(&self, progress: &TaskProgress) -> Option<&'static str> {
         Some(if progress.has_completed(RESTORE) {
-            "The recovered cluster serves clients. The other members join it and its backups start automatically"
+            "The recovered cluster serves clients. The other members join the cluster, and backups resume, \
+             without further action"
         } else if progress.has_completed(STOP) {
-            "No data was deleted. If the new cluster was complete, the members join it; otherwise they \
-             restart with their previous data, and another task can try again"
+            "No data was deleted. If the restore of the data had already finished, the members join the \
+             recovered cluster. Otherwise they restart with their previous data, and you can try again with \
+             another task"
         } else {
             "No data was changed: to try again, create another task"
         })

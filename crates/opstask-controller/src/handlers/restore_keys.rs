@@ -159,7 +159,10 @@ impl RestoreKeys {
         let latest = self.0.latest_snapshots(&steward.target).await;
         let mut latest = latest.map_err(|error| steward_error(ERROR_CODE, &error))?;
         let newest = latest.deltas.pop().or(latest.full).ok_or_else(|| {
-            let message = format!("{}: the store has no snapshots", steward.pod);
+            let message = format!(
+                "the steward in pod {} found no snapshots in the store",
+                steward.pod
+            );
             TaskError::transient(ERROR_CODE, "BackupsUnreadable", message)
         })?;
         Ok((newest.name, newest.end_revision))
@@ -193,7 +196,7 @@ impl RestoreKeys {
             Break(running) => return Ok(running),
             Continue(Some(operation::Result::RestoreKeys(done))) => done,
             Continue(_) => {
-                let message = format!("the steward of {} has reported no result", steward.pod);
+                let message = format!("the steward in pod {} has reported no result", steward.pod);
                 return Err(TaskError::permanent(
                     ERROR_CODE,
                     condition::EXECUTION_FAILED,
@@ -223,7 +226,8 @@ impl RestoreKeys {
 
 fn stewards_understand(context: &TaskContext, config: &RestoreKeysConfig) -> Result<(), TaskError> {
     if config.prefix.is_none() {
-        let lack = "restore a single key or objects: update the pods first";
+        let lack = "restore a single key or objects: update the Etcd's pods to this version of Druid, and create \
+             the task again";
         preconditions::stewards_have(&context.members, SELECT_KEYS, lack)?;
     }
     let mut point = config.at.iter();

@@ -135,12 +135,13 @@ impl Handler for Rewind {
 
     fn recovery_hint(&self, progress: &TaskProgress) -> Option<&'static str> {
         Some(if progress.has_completed(RESTORE) {
-            "The earlier state was restored. Unless the new cluster's volumes are lost, the other members \
-             join it and its backups start automatically"
+            "The earlier state was restored. Unless the volume with the restored data is lost, the other \
+             members join the rewound cluster, and backups resume, without further action"
         } else if progress.has_completed(SAVE) {
-            "The members restart with their previous data, unless the new cluster was already complete, in \
-             which case status.clusterID of the Etcd changes. The snapshot of the step Save contains every \
-             write"
+            "The members restart with their previous data. But if the restore of the earlier state had \
+             already finished, the rewind takes effect, and status.clusterID of the Etcd changes. In both \
+             cases, the snapshot in status.result.rewind.undoSnapshot contains every write from before the \
+             rewind"
         } else {
             "No data was changed"
         })
@@ -272,7 +273,8 @@ impl Run<'_> {
         }
         progress.message = match lock.phase {
             RecoveryPhase::Resuming => {
-                "no member can save the last writes yet, so all members are started and then stopped again"
+                "no stopped member can store the latest writes in a snapshot yet, so all members are \
+                 started and then stopped again"
                     .to_owned()
             }
             _ => "waiting for the members to stop".to_owned(),

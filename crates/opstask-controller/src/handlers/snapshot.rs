@@ -124,8 +124,8 @@ impl OnDemandSnapshot {
             Ok(operation) => Ok(Some((steward, operation))),
             Err(error) if self.is_overdue(task) => Err(if is_not_found(&error) {
                 TaskError::timed_out(format!(
-                    "{}: the steward no longer knows the snapshot's operation; check the store, because \
-                     the snapshot may be stored anyway",
+                    "the steward in pod {} has no record of the requested snapshot any more; check the \
+                     store, because the snapshot may be stored anyway",
                     steward.pod
                 ))
             } else {

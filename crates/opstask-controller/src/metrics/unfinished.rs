@@ -13,7 +13,7 @@ use service::metrics::Registry;
 use crate::status::lifecycle;
 
 const NAME: &str = "etcddruid_operator_unfinished_task_created_timestamp_seconds";
-const HELP: &str = "When a task that waits or runs was created, in seconds since 1970";
+const HELP: &str = "The creation time of each waiting or running task, as a Unix time";
 
 pub(crate) fn register(registry: &Registry, tasks: Store<Guarded<EtcdOpsTask>>, scope: Scope) {
     registry.register(|registry| registry.register_collector(Box::new(UnfinishedTasks { tasks, scope })));

@@ -32,7 +32,7 @@ pub(crate) async fn set_recovery(
     }
     let api = Api::<Etcd>::namespaced(client.clone(), &etcd.namespace_any());
     let (name, mut version) = (etcd.name_any(), etcd.resource_version());
-    let failed = |error| request_error("write the lock of the Etcd")(error);
+    let failed = |error| request_error("write status.recovery of the Etcd")(error);
     loop {
         let patch = json!({"metadata": {"resourceVersion": version}, "status": {"recovery": recovery}});
         let conflict = match api

@@ -88,7 +88,7 @@ pub(crate) async fn publish_cancelled(
     etcd: Option<&Etcd>,
     recovery_hint: Option<&str>,
 ) {
-    let recovery_hint = recovery_hint.unwrap_or("Its work was stopped");
+    let recovery_hint = recovery_hint.unwrap_or("The task's work was stopped");
     let note = format!(
         "task {} was deleted before it finished. {recovery_hint}",
         task.name_any()

@@ -42,7 +42,8 @@ pub(crate) fn await_secrets(
     if !has_secrets || !may_wait || read_for(task, etcd).is_some() {
         return None;
     }
-    "waiting until the etcd-controller has read the Secrets of the backups".clone_into(&mut progress.message);
+    "waiting until the etcd-controller has read the Secrets with the store's credentials and the backup keys"
+        .clone_into(&mut progress.message);
     Some(Execution::Waiting(RECHECK))
 }
 

@@ -102,7 +102,8 @@ pub(crate) fn check(
     // The ID can't be truncated to fit the status, because the operation wouldn't be found again.
     if id.len() > MAX_ID_BYTES {
         let message = format!(
-            "{}: the id of the operation exceeds {MAX_ID_BYTES} bytes: check spec.backup.image",
+            "the steward in pod {} returned an operation ID that exceeds {MAX_ID_BYTES} bytes: check that \
+             spec.backup.image is an image of Druid's steward",
             steward.pod
         );
         return Err(TaskError::permanent(code, condition::EXECUTION_FAILED, message));
@@ -120,7 +121,10 @@ pub(crate) fn check(
         OperationState::Succeeded => return Ok(ControlFlow::Continue(operation.result)),
         OperationState::Failed => failure(code, steward, &operation),
         OperationState::Cancelled => {
-            let message = format!("{}: the operation was cancelled at the steward", steward.pod);
+            let message = format!(
+                "the operation was cancelled at the steward in pod {}",
+                steward.pod
+            );
             TaskError::transient(code, condition::CANCELLED, message)
         }
     };

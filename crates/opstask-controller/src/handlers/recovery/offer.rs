@@ -42,7 +42,7 @@ pub(crate) fn checked_plan(check: &SourceCheck) -> Option<RestorePlan> {
 impl<'a> Offer<'a> {
     /// A survivor's database as a recovery source.
     pub(crate) fn of_database(member: &'a Member) -> Result<Self, TaskError> {
-        let name = format!("the database of {}", member.name);
+        let name = format!("the database of member {}", member.name);
         Self::checked(
             member,
             name,
@@ -59,7 +59,12 @@ impl<'a> Offer<'a> {
         let full = check
             .filter(|check| check.revision > 0)
             .map_or(&full.name, |check| &check.full_snapshot);
-        Self::checked(member, format!("the chain of {full}"), check, CHAIN_DAMAGED)
+        Self::checked(
+            member,
+            format!("the backup chain of full snapshot {full}"),
+            check,
+            CHAIN_DAMAGED,
+        )
     }
 
     /// Turns a steward's check into an offer. `if_damaged` is the error's reason if nothing can be restored, and the

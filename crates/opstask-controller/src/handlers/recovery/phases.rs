@@ -41,8 +41,9 @@ pub(crate) fn wait_for_restore(
     } = find(surviving_data.members, &recovery.restoring_member);
     if let Some(cluster) = state.recovered {
         let (id, revision, keys) = (cluster.cluster_id, cluster.data_revision, cluster.keys);
-        let message =
-            format!("{name} created cluster {id} from the data up to revision {revision} (keys: {keys})");
+        let message = format!(
+            "member {name} created cluster {id} from the data up to revision {revision} (keys: {keys})"
+        );
         let result = progress.result.quorum_loss_recovery.get_or_insert_default();
         (result.cluster_id, result.revision, result.keys) = (Some(id), Some(revision), Some(keys));
         return Ok(progress.complete(message));
@@ -55,7 +56,7 @@ pub(crate) fn wait_for_restore(
     let message = format!("{name}: {}", waiting.message);
     match waiting.reason.as_str() {
         "" | member_condition::RECOVERING | member_condition::VALIDATING => {
-            progress.message = format!("{name} is restoring the data");
+            progress.message = format!("member {name} is restoring the data");
             if let Some(step) = progress.steps.last_mut() {
                 step.message = Some(state.progress);
             }

@@ -139,7 +139,7 @@ impl<'a> SurvivingData<'a> {
             .find(|(member, _)| !recovery.members.contains(&member.name))
         {
             let message = format!(
-                "{} has come back with data that wasn't among the listed recovery sources",
+                "member {} has come back with data that wasn't among the listed recovery sources",
                 member.name
             );
             return Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message));
@@ -178,7 +178,7 @@ impl<'a> SurvivingData<'a> {
             return Ok(());
         };
         let message = format!(
-            "{} has come back with revision {}, which the chosen source lacks",
+            "member {} has come back with revision {}, which the chosen recovery source lacks",
             member.name, data.revision
         );
         Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message))
@@ -305,7 +305,10 @@ impl<'a> SurvivingData<'a> {
             return Err(TaskError::permanent(ERROR_CODE, CHAIN_DAMAGED, gap));
         }
         if revision < wanted {
-            let message = format!("the source ends at revision {revision}, before minRevision {wanted}");
+            let message = format!(
+                "the recovery source ends at revision {revision}, before minRevision {wanted}: choose \
+                 another source, or lower minRevision"
+            );
             return Err(TaskError::permanent(ERROR_CODE, "RevisionNotReached", message));
         }
         let plan = checked_plan(offer.check);
@@ -351,7 +354,10 @@ impl<'a> SurvivingData<'a> {
             )
         });
         best.ok_or_else(|| {
-            let who = name.map_or_else(|| "no member has a".to_owned(), |name| format!("{name} has no"));
+            let who = name.map_or_else(
+                || "no member has a".to_owned(),
+                |name| format!("member {name} has no"),
+            );
             let message = format!("{who} database to recover from: {}", describe(self.members));
             TaskError::permanent(ERROR_CODE, SOURCE_MISSING, message)
         })
@@ -447,7 +453,7 @@ pub(crate) fn check_one_cluster(members: &[Member], recovered: &str) -> Result<(
         return Ok(());
     };
     let message = format!(
-        "{name} serves cluster {}, and not the recovered cluster {recovered}",
+        "member {name} serves cluster {}, and not the recovered cluster {recovered}",
         state.cluster_id
     );
     Err(TaskError::permanent(ERROR_CODE, "ClusterIDMismatch", message))

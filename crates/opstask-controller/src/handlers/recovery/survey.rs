@@ -132,7 +132,7 @@ pub(crate) fn failed_check_of_backups(members: &[Member]) -> Option<TaskError> {
         .backups_check
         .as_ref()
         .filter(|check| !check.error.is_empty())?;
-    let message = format!("{} can't read the backups: {}", reader.name, check.error);
+    let message = format!("member {} can't read the backups: {}", reader.name, check.error);
     Some(TaskError::transient(ERROR_CODE, SOURCE_UNCHECKED, message))
 }
 
@@ -231,7 +231,7 @@ async fn with_state(
     match stewards.recovery_state(&steward.target, request.clone()).await {
         Ok(state) if state.member == member.name => member.state = state,
         // The address of a deleted pod may have gone to another one.
-        Ok(_) => member.error = Some("another member answered at its address".to_owned()),
+        Ok(_) => member.error = Some("another member answered at this member's address".to_owned()),
         Err(error) => member.error = Some(error_chain(&error)),
     }
     member

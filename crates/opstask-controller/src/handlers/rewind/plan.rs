@@ -80,11 +80,14 @@ pub(super) fn rehearsal(state: GetRecoveryStateResponse) -> Result<Option<Source
     let member = &state.member;
     let check = state.backups_check.unwrap_or_default();
     if !check.error.is_empty() {
-        let message = format!("{member} can't read the backups: {}", check.error);
+        let message = format!("member {member} can't read the backups: {}", check.error);
         return Err(TaskError::transient(ERROR_CODE, SOURCE_UNCHECKED, message));
     }
     if !check.damage.is_empty() {
-        let message = format!("{member} can't restore the requested state: {}", check.damage);
+        let message = format!(
+            "member {member} can't restore the requested state: {}",
+            check.damage
+        );
         let reason = if check.refusal == CONSENT_MISMATCH {
             CONSENT_MISMATCH
         } else {
@@ -107,7 +110,9 @@ pub(super) fn check_settled(etcd: &Etcd) -> Result<(), TaskError> {
             "{change} is under way, so members are joining or leaving: create the task again when the \
              change has finished, or revert the change"
         ),
-        None if etcd.spec.replicas == 0 => "the Etcd hibernates: wake it up first".to_owned(),
+        None if etcd.spec.replicas == 0 => {
+            "the Etcd is hibernated: wake it up before you rewind it".to_owned()
+        }
         None => return Ok(()),
     };
     Err(TaskError::permanent(ERROR_CODE, NOT_ALL_MEMBERS_READY, message))
@@ -188,8 +193,8 @@ pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<
         "other users, roles or passwords".to_owned()
     } else if loss.last_revision > consent.last_revision && config.discard_later_writes != Some(true) {
         let message = format!(
-            "the task's consent covers the writes up to revision {}, but clients have since written up to \
-             revision {}: stop the clients and confirm a new preview, or set discardLaterWrites",
+            "the task's field consent covers the writes up to revision {}, but clients have since written \
+             up to revision {}: stop the clients and confirm a new preview, or set discardLaterWrites",
             consent.last_revision, loss.last_revision
         );
         return Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message));
@@ -197,7 +202,8 @@ pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<
         return Ok(());
     };
     let message = format!(
-        "the task's consent was given for {other}: status.result.rewind.loss shows what would be lost now"
+        "the confirmation in the task's field consent was given for {other}: status.result.rewind.loss \
+         shows what would be lost now"
     );
     Err(TaskError::permanent(ERROR_CODE, CONSENT_MISMATCH, message))
 }

@@ -55,7 +55,7 @@ impl Run<'_> {
         let check = match self.rehearsal_at(&member).await {
             Ok(Some(check)) => check,
             Ok(None) => {
-                progress.message = format!("{member} is running a test restore");
+                progress.message = format!("member {member} is running a test restore");
                 return Ok(WAIT_FOR_MEMBERS);
             }
             Err(error) => {
