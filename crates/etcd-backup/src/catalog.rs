@@ -107,7 +107,8 @@ impl Catalog {
         let parsed = listing.snapshots.into_iter().filter(|stored| !stored.excluded);
         let parsed = parsed.map(|stored| {
             let size = stored.object.size;
-            let too_small = format!("too short to hold data and its SHA-256 (size: {size})");
+            let too_small =
+                format!("it is too short to hold data and a SHA-256 checksum (size in bytes: {size})");
             ListedSnapshot {
                 name: stored.name.to_string(),
                 unusable: (!stored.is_usable()).then_some(too_small),

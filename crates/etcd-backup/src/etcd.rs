@@ -41,18 +41,18 @@ const LOGIN_HINT: &str = " (authentication is on: an Etcd needs spec.etcd.authen
 #[derive(Debug, thiserror::Error)]
 pub enum EtcdError {
     /// A certificate or the password can't be read.
-    #[error("read {path}")]
+    #[error("failed to read {path}")]
     Credentials { path: PathBuf, source: std::io::Error },
     /// TLS can't be configured, although no file is at fault.
     #[error(transparent)]
     Tls(#[from] go_net::tls::Error),
     /// `error` isn't the source, because its own text has the debug form of its causes.
-    #[error("{call}{}: {}", if self.is_login_refused() { LOGIN_HINT } else { "" }, in_words(.error))]
+    #[error("failed to {call}{}: {}", if self.is_login_refused() { LOGIN_HINT } else { "" }, in_words(.error))]
     Call {
         call: &'static str,
         error: Box<etcd_client::Error>,
     },
-    #[error("{call}: no answer within {after:?}")]
+    #[error("failed to {call}: no answer within {after:?}")]
     Timeout { call: &'static str, after: Duration },
 }
 
@@ -113,8 +113,12 @@ impl EtcdError {
             "request timed out",
         ];
         // etcd gives up a handover that takes longer than an election timeout, and then doesn't answer.
-        let needs_quorum =
-            |call: &str| matches!(call, "ask for a quorum" | "list alarms" | "move the leadership");
+        let needs_quorum = |call: &str| {
+            matches!(
+                call,
+                "confirm that the cluster has a quorum" | "list alarms" | "move the leadership"
+            )
+        };
         matches!(self, Self::Timeout { call, .. } if needs_quorum(call))
             || messages.iter().any(|message| self.message().contains(message))
     }

@@ -37,9 +37,9 @@ pub enum FullError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),
     /// The folder for temporary files can't be used.
-    #[error("scratch space: {0}")]
+    #[error("failed to use the scratch space for temporary files: {0}")]
     Scratch(#[from] io::Error),
-    #[error("read etcd's database: {0}")]
+    #[error("failed to read etcd's database: {0}")]
     Database(#[source] io::Error),
     #[error("the snapshot that etcd sent is damaged: {0}")]
     Damaged(#[from] full::Error),
@@ -48,10 +48,10 @@ pub enum FullError {
 /// The newest snapshot in the store ends beyond the cluster's revision.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
-    "the newest snapshot in the store ends at revision {stored}, but the cluster is only at {cluster}: the \
-     backups belong to another cluster, or to an earlier timeline of this one. Move them away (in a \
-     versioned S3 bucket, delete all their versions), or use another prefix (spec.backup.store.prefix, or \
-     --store-prefix)"
+    "the newest snapshot in the store ends at revision {stored}, but the cluster is only at revision \
+     {cluster}: the backups belong to another cluster, or to an earlier timeline of this one. Move the \
+     backups away (in a versioned S3 bucket, delete all their versions), or use another prefix \
+     (spec.backup.store.prefix, or --store-prefix)"
 )]
 pub struct StoreAhead {
     /// Last revision in the store.

@@ -45,7 +45,7 @@ impl ReadManifest {
         let is_signed = matches!(attestation, Attestation::Signed(_));
         let reason = match policy.check(attestation) {
             Ok(Some(manifest)) if manifest.size != stored.object.size => format!(
-                "has {} bytes in the store, but its manifest says {}",
+                "it has {} bytes in the store, but its manifest says {}",
                 stored.object.size, manifest.size
             ),
             Ok(Some(manifest)) if is_signed => return Self::Signed(manifest),
@@ -126,7 +126,7 @@ mod tests {
         let error = check_manifest(&store, &listed[0]).await.unwrap_err();
         assert_eq!(
             error.to_string(),
-            "has 11 bytes in the store, but its manifest says 5"
+            "it has 11 bytes in the store, but its manifest says 5"
         );
     }
 }

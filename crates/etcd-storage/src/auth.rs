@@ -266,7 +266,9 @@ fn read_beside_etcd<T>(data_dir: &Path, read: impl Fn(&Db) -> Result<T, bolt::Er
             return found.map_err(io::Error::other);
         }
     }
-    Err(io::Error::other("the database changed during each read"))
+    Err(io::Error::other(
+        "etcd changed the database during every attempt to read it",
+    ))
 }
 
 fn database_in(data_dir: &Path) -> SafePath {

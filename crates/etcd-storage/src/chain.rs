@@ -79,16 +79,16 @@ pub struct Gap {
 /// Why there is no chain to the target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("no snapshots")]
+    #[error("there are no snapshots")]
     Empty,
     /// There are only deltas; `first` is their first revision.
-    #[error("no full snapshot: the deltas begin at revision {first}")]
+    #[error("there is no full snapshot, only delta snapshots, which begin at revision {first}")]
     NoFull { first: i64 },
     /// All full snapshots are newer than the target; `oldest` is the last revision of the oldest one.
-    #[error("no full snapshot up to revision {target}: the oldest is at {oldest}")]
+    #[error("there is no full snapshot at or before revision {target}: the oldest is at revision {oldest}")]
     TargetTooOld { target: i64, oldest: i64 },
     /// The snapshots end before the target.
-    #[error("revision {target} is in no snapshot: they end at {end}")]
+    #[error("revision {target} is in no snapshot: the snapshots end at revision {end}")]
     TargetTooNew { target: i64, end: i64 },
     #[error("revisions {} to {} are missing: no snapshot covers them", .0.from, .0.to)]
     Gap(Box<Gap>),

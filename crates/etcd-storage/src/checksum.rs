@@ -76,16 +76,19 @@ impl fmt::Debug for Sha256 {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The stream can't be read or decompressed.
-    #[error("read failed at byte {at} of the uncompressed data")]
+    #[error("the snapshot can't be read at byte {at} of the uncompressed data")]
     Read {
         at: u64,
         #[source]
         source: io::Error,
     },
-    #[error("only {len} bytes long: too short to hold data and its SHA-256")]
+    #[error("the snapshot is too short to hold data and a SHA-256 checksum (size in bytes: {len})")]
     TooShort { len: u64 },
     /// The stream was truncated or altered.
-    #[error("SHA-256 does not match: the trailer says {stated}, the {len} bytes before it have {found}")]
+    #[error(
+        "SHA-256 does not match: the snapshot ends with the checksum {stated}, but its {len} bytes of data \
+         hash to {found}"
+    )]
     Mismatch {
         stated: Sha256Sum,
         found: Sha256Sum,

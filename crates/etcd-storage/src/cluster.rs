@@ -71,16 +71,16 @@ pub struct NewCluster {
 /// Why etcd would refuse to bootstrap a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("a cluster without members")]
+    #[error("the cluster must have at least one member")]
     Empty,
-    #[error("a member without a name")]
+    #[error("every member must have a name")]
     Unnamed,
     #[error("member {0:?} has no peer URL")]
     NoUrl(String),
     /// etcd takes `scheme://host:port`, with http, https, unix or unixs.
-    #[error("peer URL {url:?} of member {member:?} is not scheme://host:port")]
+    #[error("peer URL {url:?} of member {member:?} must have the form scheme://host:port")]
     InvalidUrl { member: String, url: String },
-    #[error("two members have the name or peer URL {0:?}")]
+    #[error("two members have the same name or peer URL, {0:?}")]
     Duplicate(String),
 }
 

@@ -66,7 +66,7 @@ pub fn compact(
     let temp_dir = tempfile::Builder::new()
         .prefix(".compaction-")
         .tempdir_in(&options.work_dir)
-        .map_err(Error::io("creation of a folder in", &options.work_dir))?;
+        .map_err(Error::io("create a folder in", &options.work_dir))?;
     let path = temp_dir.path().join("db");
     let assemble_options = AssembleOptions {
         file: &SafePath::in_trusted_parent(&path),
@@ -80,7 +80,7 @@ pub fn compact(
         assemble(chain, assemble_options, on_progress)
     })?;
     // From here on the file disappears with its handle, whatever happens.
-    fs::remove_file(&path).map_err(Error::io("removal of", &path))?;
+    fs::remove_file(&path).map_err(Error::io("remove", &path))?;
     let compact_revision = assembly.compaction.finished;
     match options.revision {
         Some(target) if target > compact_revision => {
@@ -107,13 +107,13 @@ pub fn compact(
     };
     let finalized = assembly.finalize(&[bucket::META], UnknownTtl::LeftOpen, &rewrite)?;
     let scanner =
-        write_snapshot(finalized.db.into_file(), out).map_err(Error::write("write of the snapshot"))?;
+        write_snapshot(finalized.db.into_file(), out).map_err(Error::write("write the snapshot"))?;
     let found = scanner
         .finish()
         .map_err(|error| Error::Miscomputed(error.to_string()))?;
     if (found.revision, found.compact_revision) != (finalized.revision, compact_revision) {
         return Err(Error::Miscomputed(format!(
-            "{found:?} instead of revision {}, compacted at {compact_revision}",
+            "found {found:?}, but expected revision {}, compacted at {compact_revision}",
             finalized.revision
         )));
     }

@@ -18,9 +18,9 @@ pub enum Error {
     #[error(transparent)]
     Database(#[from] bolt::Error),
     /// Bucket `key` has an entry that is no record.
-    #[error("bucket key holds {0:?}, which isn't a record")]
+    #[error("the database's bucket `key` contains {0:?}, which isn't an etcd key-value record")]
     NoRecord(Vec<u8>),
-    #[error("write of the dump failed")]
+    #[error("failed to write the dump")]
     Write(#[from] io::Error),
 }
 

@@ -27,8 +27,11 @@ pub(crate) fn for_each_event<E: From<io::Error>>(
     cursor.skip_to_leaf_of(start.as_ref()).map_err(io::Error::other)?;
     while let Some(entry) = cursor.next_entry().map_err(io::Error::other)? {
         let parsed = RecordKey::parse(entry.key).zip(KeyValue::parse(entry.value));
-        let (key, record) =
-            parsed.ok_or_else(|| io::Error::other("bucket key has an entry that isn't a record"))?;
+        let (key, record) = parsed.ok_or_else(|| {
+            io::Error::other(
+                "the database's bucket `key` contains an entry that isn't an etcd key-value record",
+            )
+        })?;
         if key.revision.main < first {
             continue;
         }

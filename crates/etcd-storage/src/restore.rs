@@ -155,17 +155,17 @@ fn create_part_dir(data_dir: &Path) -> Result<SafePath, Error> {
     match fs::remove_dir_all(&part) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(source) => return Err(Error::io("removal of", &part)(source)),
+        Err(source) => return Err(Error::io("remove", &part)(source)),
     }
     if let Some(parent) = part.parent() {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(parent);
-        created.map_err(Error::io("creation of", parent))?;
+        created.map_err(Error::io("create", parent))?;
     }
     let part = SafePath::in_trusted_parent(&part);
     for folder in FOLDERS.map(|folder| part.join(folder)) {
         folder
             .create_folder()
-            .map_err(Error::io("creation of", &folder.path()))?;
+            .map_err(Error::io("create", &folder.path()))?;
     }
     Ok(part)
 }
@@ -282,7 +282,7 @@ fn cluster_bucket(minor: MinorVersion) -> BucketContent {
 
 fn json_error(error: serde_json::Error) -> Error {
     Error::Io {
-        action: "encoding of the members of",
+        action: "encode the list of members for",
         path: PathBuf::from("db"),
         source: error.into(),
     }
@@ -291,17 +291,17 @@ fn json_error(error: serde_json::Error) -> Error {
 /// Writes the log and the `.snap` file.
 fn write_raft_state(part: &SafePath, cluster: &NewCluster, member: &Member) -> Result<(), Error> {
     let (snap_dir, wal_dir) = (part.join("member/snap"), part.join("member/wal"));
-    let position = wal::create(&wal_dir, cluster, member).map_err(Error::io("write of", &wal_dir.path()))?;
-    snap::create(&snap_dir, cluster, position).map_err(Error::io("write of", &snap_dir.path()))
+    let position = wal::create(&wal_dir, cluster, member).map_err(Error::io("write", &wal_dir.path()))?;
+    snap::create(&snap_dir, cluster, position).map_err(Error::io("write", &snap_dir.path()))
 }
 
 /// Syncs every folder, then gives the data directory its name.
 fn sync_and_rename(part: &SafePath, data_dir: &Path) -> Result<(), Error> {
-    let sync = |folder: SafePath| folder.sync_folder().map_err(Error::io("sync of", &folder.path()));
+    let sync = |folder: SafePath| folder.sync_folder().map_err(Error::io("sync", &folder.path()));
     for folder in FOLDERS.iter().rev() {
         sync(part.join(folder))?;
     }
-    fs::rename(part.path(), data_dir).map_err(Error::io("renaming to", data_dir))?;
+    fs::rename(part.path(), data_dir).map_err(Error::io("rename the restored folder to", data_dir))?;
     let parent = data_dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     sync(SafePath::new(parent.unwrap_or_else(|| Path::new(".")), ""))
 }

@@ -19,7 +19,7 @@ use nix::{
 /// Most names that are listed of one folder. etcd creates a few dozen.
 const MAX_NAMES: usize = 100_000;
 
-const IS_LINK: &str = "is a link, and links aren't followed here";
+const IS_LINK: &str = "is a link, and symbolic links aren't followed in this folder";
 
 /// Path of a file or folder below a trusted folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,7 +130,7 @@ impl SafePath {
         let mut names = Vec::new();
         for entry in entries {
             if names.len() == MAX_NAMES {
-                return Err(invalid("has too many files in it"));
+                return Err(invalid("contains too many files"));
             }
             names.push(entry?.file_name());
         }

@@ -197,7 +197,7 @@ fn last_record(db: &Db, bucket: &Bucket) -> Result<Revision, Error> {
             Some(key) => Ok(key.revision),
             None => Err(Error::Page {
                 page: bucket.root_page(),
-                what: "is bucket key, which has a key that isn't a revision",
+                what: "is the root of the bucket `key`, which contains a key that isn't a revision",
             }),
         },
     }

@@ -39,7 +39,7 @@ pub fn within_reserve<T>(
     let check = || {
         reserve
             .check(Disk::of(folder), 0)
-            .map_err(Error::io("use of temporary files in", folder))
+            .map_err(Error::io("use temporary files in", folder))
     };
     check()?;
     let mut room = Ok(());

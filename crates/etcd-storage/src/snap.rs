@@ -22,13 +22,13 @@ use crate::{
 /// Why a `.snap` file can't be used. `file` is its name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("read of snapshot file {file} failed")]
+    #[error("failed to read the Raft snapshot file {file}")]
     Io {
         file: String,
         #[source]
         source: io::Error,
     },
-    #[error("snapshot file {file} is damaged: {what}")]
+    #[error("Raft snapshot file {file} is damaged: {what}")]
     Damaged { file: String, what: &'static str },
 }
 
@@ -83,7 +83,7 @@ fn decode(bytes: &[u8], position: LogPosition) -> Result<RaftSnapshot, &'static 
     if crc32c::crc32c(&data) != file.crc {
         return Err("checksum does not match");
     }
-    let snapshot = Snapshot::decode(&data[..]).map_err(|_| "its snapshot can't be decoded")?;
+    let snapshot = Snapshot::decode(&data[..]).map_err(|_| "the snapshot in the file can't be decoded")?;
     let found = LogPosition {
         term: snapshot.metadata.term,
         index: snapshot.metadata.index,

@@ -11,7 +11,7 @@ use crate::{safe_path::SafePath, snap, wal};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum V2Data {
     /// Holds the path of one node, or of a folder with some.
-    #[error("its Raft snapshot has {0:.200}")]
+    #[error("its Raft snapshot contains the v2 path {0:.200}")]
     Stored(String),
     /// Holds the index of the last request.
     #[error("entry {0} of its Raft log is a request of the v2 API")]

@@ -245,7 +245,8 @@ fn read_all(
         checked.store(true, Ordering::Relaxed);
         (log.join(), pages)
     });
-    let log = log.map_err(|_| unknown("reading of the log ended early".to_owned()))?;
+    let log =
+        log.map_err(|_| unknown("the thread that reads the write-ahead log ended unexpectedly".to_owned()))?;
     Ok((log.map_err(from_wal)?, pages.map_err(from_bolt)?))
 }
 
@@ -256,14 +257,14 @@ fn check_raft_index(snap: &SafePath, log: &wal::WalInfo, consistent_index: u64) 
     // instead.
     if consistent_index != 0 && consistent_index < newest.index && !exists(&received_db(snap, newest))? {
         return Err(invalid(format!(
-            "database has applied raft index {consistent_index}, but the newest snapshot is at {}",
+            "database has applied raft index {consistent_index}, but the newest Raft snapshot is at index {}",
             newest.index
         )));
     }
     let end = log.last_index.max(newest.index);
     if consistent_index > end {
         return Err(invalid(format!(
-            "database has applied raft index {consistent_index}, but the write-ahead log ends at {end}"
+            "database has applied raft index {consistent_index}, but the write-ahead log ends at index {end}"
         )));
     }
     Ok(())
@@ -333,7 +334,7 @@ fn unknown(reason: String) -> Rejection {
 
 fn from_bolt(error: bolt::Error) -> Rejection {
     match error {
-        bolt::Error::Io { action, source } => unknown(format!("{action} failed: {source}")),
+        bolt::Error::Io { action, source } => unknown(format!("failed to {action}: {source}")),
         other => invalid(other.to_string()),
     }
 }
@@ -347,7 +348,7 @@ fn from_snap(error: snap::Error) -> Rejection {
 
 fn from_wal(error: wal::Error) -> Rejection {
     match error {
-        wal::Error::Io(source) => unknown(format!("read of the write-ahead log failed: {source}")),
+        wal::Error::Io(source) => unknown(format!("failed to read the write-ahead log: {source}")),
         other => invalid(other.to_string()),
     }
 }

@@ -15,16 +15,16 @@ const CHUNK: usize = 256 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The object can't be read or decompressed.
-    #[error("can't be read")]
+    #[error("the snapshot can't be read")]
     Read(#[source] io::Error),
     #[error(transparent)]
     Full(#[from] full::Error),
     #[error(transparent)]
     Delta(#[from] delta::Error),
     /// `stated` is the last revision in its name.
-    #[error("ends at revision {found}, but its name says {stated}")]
+    #[error("the snapshot ends at revision {found}, but its name says {stated}")]
     LastRevisionMismatch { found: i64, stated: i64 },
-    #[error("revisions {from} to {to} are missing in it")]
+    #[error("revisions {from} to {to} are missing in the snapshot")]
     Gap { from: i64, to: i64 },
 }
 

@@ -26,11 +26,13 @@ const MAX_GENERATIONS: u8 = 8;
 /// Why nothing is restored. Messages get into the status of a task, so they name no object.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    #[error("the namespace of the objects doesn't exist: restore it with them, or create it")]
+    #[error(
+        "the namespace of the objects doesn't exist: restore the namespace with the objects, or create it"
+    )]
     NoNamespace(String),
     #[error(
-        "the namespace of the objects is terminating, so Kubernetes would delete them again: wait until it is gone, or restore it \
-         with them and allow overwriting"
+        "the namespace of the objects is terminating, so Kubernetes would delete them again: wait until the \
+         namespace is gone, or restore it with the objects and allow overwriting"
     )]
     TerminatingNamespace(String),
     #[error("more than {MAX_OBJECTS} objects are selected: select one namespace or kind at a time")]

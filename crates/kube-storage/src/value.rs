@@ -175,7 +175,9 @@ impl<'a> Envelope<'a> {
         let mut object = if let Some(kind) = kind {
             decoder.message(kind.message, self.message)?
         } else {
-            decoder.unknown.insert(format!("all of {name} but its metadata"));
+            decoder
+                .unknown
+                .insert(format!("all fields of {name} except its metadata"));
             Map::from_iter([("metadata".to_owned(), self.metadata(decoder)?.into())])
         };
         let api_version = kind.map_or(self.api_version, |kind| kind.shown_version);
@@ -221,7 +223,7 @@ mod tests {
         assert!(
             novelty
                 .unknown_fields
-                .contains("all of v1/Novelty but its metadata")
+                .contains("all fields of v1/Novelty except its metadata")
         );
     }
 

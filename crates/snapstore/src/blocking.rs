@@ -39,7 +39,7 @@ impl Blocking {
         let permit = timeout(self.timeout, Arc::clone(&self.permits).acquire_owned()).await;
         let Ok(Ok(permit)) = permit else {
             return Err(unreachable(format!(
-                "the file system doesn't answer: {MAX_CONCURRENT_OPERATIONS} calls hang"
+                "the file system doesn't answer: {MAX_CONCURRENT_OPERATIONS} calls are still blocked"
             )));
         };
         let operation = spawn_blocking(move || {
@@ -91,7 +91,7 @@ mod tests {
         for expected in [
             "hasn't answered for 50ms",
             "hasn't answered for 50ms",
-            "calls hang",
+            "calls are still blocked",
         ] {
             let error = blocking.run("write x", hang()).await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Unreachable);

@@ -243,7 +243,7 @@ impl CommitCheck {
     /// To be called when all bytes were sent and before the object becomes visible.
     pub(crate) async fn check(self, sent: u64, action: &str) -> Result<()> {
         if let Some(length) = self.length.filter(|length| *length != sent) {
-            let detail = format!("{length} bytes were announced, but {sent} were read");
+            let detail = format!("{length} bytes were expected, but {sent} were read");
             return Err(Error::new(ErrorKind::SourceFailed, action, detail));
         }
         let Some(guard) = self.guard else { return Ok(()) };

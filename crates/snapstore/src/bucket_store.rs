@@ -60,7 +60,8 @@ impl<C: BucketClient> BucketStore<C> {
         match client.list(&with_slash, &Paths::all()).await {
             Ok(objects) if !objects.is_empty() => {
                 let detail = format!(
-                    "the keys of the backups begin with a slash: move them from \"/{prefix}\" to \"{prefix}\""
+                    "the object names of the backups begin with a slash: move the objects from \
+                     \"/{prefix}\" to \"{prefix}\""
                 );
                 Err(Error::new(
                     ErrorKind::InvalidConfig,
@@ -125,7 +126,12 @@ impl<C: BucketClient> ObjectStore for BucketStore<C> {
                     && client.is_locked(object).await =>
             {
                 let action = format!("delete {}", object.key);
-                Err(Error::new(ErrorKind::Locked, action, "retention or legal hold").with_source(error))
+                Err(Error::new(
+                    ErrorKind::Locked,
+                    action,
+                    "a retention period or a legal hold protects it",
+                )
+                .with_source(error))
             }
             deleted => deleted,
         }

@@ -104,7 +104,7 @@ impl StoreConfig {
         let parts: Vec<_> = self.prefix.split('/').filter(|part| !part.is_empty()).collect();
         if parts.iter().any(|part| matches!(*part, "." | "..")) {
             return Err(invalid(format!(
-                "store prefix {:?} contains a relative path segment",
+                "store prefix {:?} must not contain a relative path segment (. or ..)",
                 self.prefix
             )));
         }
@@ -121,8 +121,8 @@ pub(crate) fn check_scheme(endpoint: &str, allow_http: bool) -> Result<()> {
         .filter(|_| endpoint.parse::<http::Uri>().is_ok());
     match url.as_ref().map(reqwest::Url::scheme) {
         Some("http") if !allow_http => Err(invalid(
-            "the endpoint is plain http, which needs to be allowed explicitly: --allow-http, or in an Etcd an \
-             endpointOverride that begins with http://",
+            "the endpoint is plain http, which needs to be allowed explicitly: pass --allow-http, or give \
+             the Etcd an endpointOverride that begins with http://",
         )),
         Some("http" | "https") => Ok(()),
         _ => Err(invalid("the endpoint isn't an http or https URL")),

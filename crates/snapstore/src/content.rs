@@ -79,8 +79,8 @@ impl<R: Read> Read for LimitedReader<R> {
         self.position += count as u64;
         if self.position > self.limit {
             let message = format!(
-                "it decompresses to more than {} bytes. If that size is expected, raise spec.etcd.quota or \
-                 --max-snapshot-size",
+                "the snapshot decompresses to more than {} bytes. If that size is expected, raise \
+                 spec.etcd.quota or --max-snapshot-size",
                 self.limit
             );
             return Err(Error::new(ErrorKind::SnapshotTooLarge, "decompress", message).into());

@@ -87,7 +87,7 @@ impl Encryption {
         let damaged = |error: DecryptError| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("its age header is damaged: {error}"),
+                format!("the snapshot's encryption header (age format) is damaged: {error}"),
             )
         };
         // The header has to end within `head`: the library would read an endless one into memory.
@@ -151,8 +151,10 @@ pub(crate) fn seal(mut metadata: SnapshotMetadata, key: Option<&Key>) -> Snapsho
 fn missing_key(name: &dyn Display, wanted: Option<&EncryptedWith>) -> Error {
     let key = match wanted {
         Some(EncryptedWith { key, recipient, .. }) => format!("key \"{key:.253}\" ({recipient:.62})"),
-        None => "a key that no manifest names".to_owned(),
+        None => "a decryption key whose name no manifest records".to_owned(),
     };
-    let detail = format!("it needs {key}: add it to the Etcd's encryption Secret, or to --encryption-keys");
+    let detail = format!(
+        "the snapshot needs {key}: add the key to the Etcd's encryption Secret, or to --encryption-keys"
+    );
     Error::new(ErrorKind::EncryptionKeyMissing, format!("decrypt {name}"), detail)
 }

@@ -56,7 +56,9 @@ impl LocalStore {
             PathBuf::from(container)
         } else {
             let home = config.environment.get("HOME").ok_or_else(|| {
-                crate::error::invalid(format!("container {container:?} is relative and HOME isn't set"))
+                crate::error::invalid(format!(
+                    "container {container:?} is a relative path, but HOME isn't set: use an absolute path"
+                ))
             })?;
             Path::new(home).join(container)
         };
@@ -236,10 +238,10 @@ impl ObjectStore for LocalStore {
         let object = self.run(&action, finish).await?;
         if object.size != written {
             let state = match self.delete(&object).await {
-                Ok(()) => "it was removed".to_owned(),
-                Err(error) => format!("it can't be removed ({error}), remove it by hand"),
+                Ok(()) => "the file was removed".to_owned(),
+                Err(error) => format!("the file can't be removed ({error}), so remove it by hand"),
             };
-            let detail = format!("wrote {written} bytes, the file has {}; {state}", object.size);
+            let detail = format!("wrote {written} bytes, but the file has {}; {state}", object.size);
             return Err(Error::new(ErrorKind::Corrupt, action, detail));
         }
         Ok(object)

@@ -207,7 +207,7 @@ impl Manifest {
         if (digest.size, &digest.sha256) == (self.size, &self.sha256) {
             return Ok(());
         }
-        let action = format!("compare {} with its manifest", self.snapshot);
+        let action = format!("verify {} against its manifest", self.snapshot);
         Err(Error::new(
             ErrorKind::Corrupt,
             action,
@@ -248,7 +248,8 @@ impl Attestation {
             Ok((manifest, Signer::Known)) => Self::Signed(manifest),
             Ok((manifest, Signer::Unknown(key))) => Self::UnknownKey { manifest, key },
             Ok((_, Signer::Wrong(key))) => Self::Invalid(format!(
-                "its manifest isn't what was signed with key {key:?}, or a different key has that name now"
+                "its manifest was changed after it was signed with key {key:?}, or a different key has that \
+                 name now"
             )),
         }
     }

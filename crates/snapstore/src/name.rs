@@ -32,7 +32,7 @@ pub struct SnapshotName {
 /// Why a text is no name of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    #[error("not of the form <Kind>-<start>-<last>-<unix>[.suffix][.final]")]
+    #[error("the name is not of the form <Kind>-<start>-<last>-<unix>[.suffix][.final]")]
     Form,
     #[error("unknown kind {0:?}")]
     Kind(String),

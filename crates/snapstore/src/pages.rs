@@ -120,7 +120,10 @@ impl<'a> Pages<'a> {
         let before = self.objects;
         for key in keys {
             if !key.starts_with(self.prefix) {
-                let detail = format!("the listing of {:?} holds {key:?}", self.prefix);
+                let detail = format!(
+                    "the listing of the prefix {:?} contains {key:?}, which lacks that prefix",
+                    self.prefix
+                );
                 return Err(self.bad(detail));
             }
             if let Some(last) = &self.last
@@ -136,8 +139,9 @@ impl<'a> Pages<'a> {
                 && let Some(previous) = newest.filter(|previous| goes_back(previous, key))
             {
                 let detail = format!(
-                    "the store lists {key:?} after {previous:?}. Backups can't be restored from a store that doesn't list by \
-                     name once they fill a page: use another kind of bucket"
+                    "the store lists {key:?} after {previous:?}. If a store doesn't list objects in the \
+                     order of their names, backups can't be restored once the listing needs more than one \
+                     page: use another kind of bucket"
                 );
                 return Err(Error::new(ErrorKind::Unsupported, self.action, detail));
             }

@@ -30,7 +30,8 @@ use crate::{
     transport::{download, headers::text, request::Request},
 };
 
-const WITHOUT_VERSIONS: &str = "using only the current versions of objects";
+const WITHOUT_VERSIONS: &str =
+    "no permission to read the bucket's versions, using only the current versions of objects";
 
 #[async_trait]
 impl BucketClient for Client {
@@ -80,7 +81,8 @@ impl BucketClient for Client {
             deleted => return deleted,
         };
         // A delete marker leaves the version to the lifecycle rules of the bucket.
-        let detail = "it has a delete marker, and its version may not be deleted";
+        let detail =
+            "the object has a delete marker, but the credentials lack the permission to delete its version";
         let stays = Error::new(ErrorKind::Locked, &action, detail);
         match self.is_current(object).await? {
             Some(true) => {
@@ -101,7 +103,7 @@ impl BucketClient for Client {
             return true;
         }
         let retention = self
-            .retention("read the object lock of the bucket")
+            .retention("read the object lock configuration of the bucket")
             .await
             .ok()
             .flatten();
@@ -114,7 +116,7 @@ impl BucketClient for Client {
     async fn immutability(&self, location: &Location) -> Result<Immutability> {
         let versioned = self.is_versioned(location).await?;
         let retention = if versioned {
-            self.retention(&location.action("read the object lock of"))
+            self.retention(&location.action("read the object lock configuration of"))
                 .await?
         } else {
             None
@@ -137,7 +139,8 @@ impl BucketClient for Client {
             }
             Ok(stale.len() as u64)
         };
-        let without = "unfinished uploads are left to the lifecycle rules of the bucket";
+        let without =
+            "no permission to abort unfinished uploads, leaving them to the lifecycle rules of the bucket";
         Ok(if_permitted(aborting.await, without)?.unwrap_or(0))
     }
 }
@@ -172,7 +175,7 @@ impl Client {
     }
 
     async fn is_versioned(&self, location: &Location) -> Result<bool> {
-        let action = location.action("read the versioning of");
+        let action = location.action("read the versioning configuration of");
         let read = self
             .fetch(Request::query(vec![("versioning", "")]), &action)
             .await;

@@ -318,7 +318,7 @@ impl fmt::Display for Timeline {
             self.until, newest.last_revision
         )?;
         if let Some(keys) = self.keys() {
-            write!(f, ", {keys} keys in its last full snapshot")?;
+            write!(f, ", keys in its last full snapshot: {keys}")?;
         }
         write!(f, ", ending with {newest}")
     }

@@ -73,7 +73,7 @@ async fn verify(
     sent: &Sent,
 ) -> Result<Object> {
     let Some(found) = found else {
-        let detail = "the store doesn't show the object after the upload";
+        let detail = "the object wasn't found in the store after the upload";
         return Err(context.error(ErrorKind::Corrupt, detail));
     };
     if found.token.as_ref() != Some(&context.token) {
@@ -83,8 +83,8 @@ async fn verify(
         return Ok(found.object);
     };
     let state = match store.delete(&found.object).await {
-        Ok(()) => "it was removed".to_owned(),
-        Err(error) => format!("it can't be removed ({error}), remove it by hand"),
+        Ok(()) => "the object was removed".to_owned(),
+        Err(error) => format!("the object can't be removed ({error}), so remove it by hand"),
     };
     Err(context.error(ErrorKind::Corrupt, format!("{difference}; {state}")))
 }
@@ -94,7 +94,10 @@ async fn verify(
 async fn difference(store: &dyn ObjectStore, found: &ObjectHead, sent: &Sent) -> Result<Option<String>> {
     let size = found.object.size;
     if size != sent.len() {
-        return Ok(Some(format!("sent {} bytes, the store has {size}", sent.len())));
+        return Ok(Some(format!(
+            "sent {} bytes, but the store has {size}",
+            sent.len()
+        )));
     }
     let Sent::Whole(content) = sent else {
         return Ok(None);

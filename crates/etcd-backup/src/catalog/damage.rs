@@ -86,7 +86,7 @@ impl fmt::Display for Damage {
         match (&self.cause, &self.missing) {
             (DamageCause::Unusable(snapshot), None) => snapshot.fmt(f),
             (DamageCause::Unusable(snapshot), Some(missing)) => {
-                write!(f, "{snapshot}; without it {missing} are missing")
+                write!(f, "{snapshot}; without this snapshot, {missing} are missing")
             }
             (DamageCause::Gap { before, after }, Some(missing)) => {
                 write!(f, "{missing} are missing between {before} and {after}")
@@ -96,9 +96,9 @@ impl fmt::Display for Damage {
             }
             (DamageCause::NoFull, Some(missing)) => write!(
                 f,
-                "there is no full snapshot to begin with: {missing} are missing"
+                "there is no full snapshot to restore from: {missing} are missing"
             ),
-            (DamageCause::NoFull, None) => f.write_str("there is no full snapshot to begin with"),
+            (DamageCause::NoFull, None) => f.write_str("there is no full snapshot to restore from"),
         }
     }
 }
@@ -138,9 +138,9 @@ fn reason(error: &assemble::Error) -> String {
         E::Base { source, .. } => error_chain(source),
         E::BaseDatabase { source, .. } => error_chain(source),
         E::Delta { source, .. } => error_chain(source),
-        E::Gap { from, to, .. } => format!("revisions {from} to {to} are missing in it"),
+        E::Gap { from, to, .. } => format!("revisions {from} to {to} are missing in the snapshot"),
         E::LastRevisionMismatch { stated, found, .. } => {
-            format!("ends at revision {found}, but its name says {stated}")
+            format!("the snapshot ends at revision {found}, but its name says {stated}")
         }
         other => error_chain(other),
     }

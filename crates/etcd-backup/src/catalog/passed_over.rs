@@ -50,12 +50,12 @@ impl fmt::Display for PassedOver {
             }
             Self::Excluded(name) => write!(
                 f,
-                "{name} is excluded: to use it, remove its x-etcd-snapshot-exclude tag or metadata"
+                "snapshot {name} is excluded: to use it, remove its x-etcd-snapshot-exclude tag or metadata"
             ),
             Self::OtherCluster(name) => write!(
                 f,
-                "{name} isn't known to belong to this cluster, and isn't used: to restore it, name it in a \
-                 rewind, in spec.restoreFrom.point or in --snapshot"
+                "snapshot {name} isn't known to belong to this cluster, and isn't used: to restore it, name \
+                 it in a rewind, in spec.restoreFrom.point or in --snapshot"
             ),
         }
     }

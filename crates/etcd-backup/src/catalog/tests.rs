@@ -141,14 +141,14 @@ struct ExpectedFallback<'a> {
 fn damage_is_reported_and_a_fallback_loses_revisions() {
     let empty_full = format!("!{F20}");
     let (too_few, short) = (
-        "too short to hold data and its SHA-256 (size: 0)",
+        "it is too short to hold data and a SHA-256 checksum (size in bytes: 0)",
         "!Incr-00000015-00000020-120.gz",
     );
     // A gap after a damaged full snapshot.
     assert_damage(&DamageCase {
         stored: &[F8, D14, &empty_full, D26],
         point: RestorePoint::Latest,
-        error: &format!("snapshot {F20}: {too_few}; without it revisions 15 to 20 are missing"),
+        error: &format!("snapshot {F20}: {too_few}; without this snapshot, revisions 15 to 20 are missing"),
         fallback: Some(ExpectedFallback {
             chain: &[F8, D14],
             left_out: &[F20],
@@ -159,7 +159,7 @@ fn damage_is_reported_and_a_fallback_loses_revisions() {
     assert_damage(&DamageCase {
         stored: &[F8, D14, short],
         point: RestorePoint::Latest,
-        error: &format!("snapshot {D20}: {too_few}; without it revisions 15 to 20 are missing"),
+        error: &format!("snapshot {D20}: {too_few}; without this snapshot, revisions 15 to 20 are missing"),
         fallback: Some(ExpectedFallback {
             chain: &[F8, D14],
             left_out: &[D20],
@@ -169,7 +169,7 @@ fn damage_is_reported_and_a_fallback_loses_revisions() {
     assert_damage(&DamageCase {
         stored: &[F8, D14, short, D26],
         point: RestorePoint::Latest,
-        error: &format!("snapshot {D20}: {too_few}; without it revisions 15 to 20 are missing"),
+        error: &format!("snapshot {D20}: {too_few}; without this snapshot, revisions 15 to 20 are missing"),
         fallback: Some(ExpectedFallback {
             chain: &[F8, D14],
             left_out: &[D20],
@@ -196,13 +196,13 @@ fn damage_is_reported_and_a_fallback_loses_revisions() {
     assert_damage(&DamageCase {
         stored: &[D20, D26],
         point: RestorePoint::Latest,
-        error: "there is no full snapshot to begin with: revisions 1 to 14 are missing",
+        error: "there is no full snapshot to restore from: revisions 1 to 14 are missing",
         fallback: None,
     });
     assert_damage(&DamageCase {
         stored: &[&format!("!{F8}"), D14],
         point: RestorePoint::Latest,
-        error: &format!("snapshot {F8}: {too_few}; without it revisions 1 to 8 are missing"),
+        error: &format!("snapshot {F8}: {too_few}; without this snapshot, revisions 1 to 8 are missing"),
         fallback: None,
     });
 }
@@ -316,7 +316,7 @@ fn states_outside_the_backups_are_no_damage() {
     for (point, text) in [
         (
             RestorePoint::Revision(15),
-            "revision 15 is in no snapshot: they end at 14",
+            "revision 15 is in no snapshot: the snapshots end at revision 14",
         ),
         (
             RestorePoint::Time(Timestamp::from_second(100).unwrap()),

@@ -152,7 +152,8 @@ impl Entry {
             None if self.is_rejected() && Some(self.link.created_on) >= newest_full => Eligibility::Candidate,
             // Only deltas name the timeline, so this may be their full snapshot, which has lost its manifest.
             None if newest_full.is_none() => Eligibility::Unusable(format!(
-                "no manifest confirms that it belongs to cluster {id}, as the newest deltas do"
+                "no manifest confirms that this snapshot belongs to cluster {id}, which stored the newest \
+                 delta snapshots"
             )),
             // Any other full snapshot that names no timeline, such as one taken by hand, counts as foreign.
             Some(_) | None => Eligibility::OfOtherTimeline,

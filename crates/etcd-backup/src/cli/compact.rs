@@ -99,7 +99,7 @@ async fn read_back(store: &Arc<SnapshotStore>, stored: &StoredSnapshot) -> Resul
             for object in [&stored.object].into_iter().chain(&stored.manifest) {
                 store.delete(object).await?;
             }
-            format!("{reason}; it was deleted")
+            format!("{reason}; the snapshot was deleted")
         }
     };
     let name = stored.name.clone();

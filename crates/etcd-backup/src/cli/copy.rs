@@ -114,7 +114,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         CopyEvent::Planned { bytes, .. } => observed.set_total(bytes),
         CopyEvent::Sent(bytes) => observed.add(bytes),
         CopyEvent::Copied(name) => observed.set_message(format!("copied {name}")),
-        CopyEvent::Failed(name, _) => observed.set_message(format!("failed {name}")),
+        CopyEvent::Failed(name, _) => observed.set_message(format!("failed to copy {name}")),
     });
     let copied = copy::copy(source.as_ref(), target.as_ref(), &args.options(), observer).await;
     drop(bar);
@@ -133,7 +133,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         let error = snapstore::Error::new(
             ErrorKind::Corrupt,
             action,
-            "it is too short to hold data and its SHA-256",
+            "it is too short to hold data and a SHA-256 checksum",
         );
         (name, error)
     }));

@@ -37,7 +37,7 @@ pub enum CliError {
     #[error("{path}: {source}")]
     Database { path: PathBuf, source: dump::Error },
     /// Another process has the database open for writing.
-    #[error("{0} is in use: stop its etcd first")]
+    #[error("the database {0} is in use: stop the etcd that uses it, and try again")]
     Locked(PathBuf),
     #[error(transparent)]
     Snapshot(#[from] FullError),
@@ -53,7 +53,7 @@ pub enum CliError {
         failed: Vec<(SnapshotName, snapstore::Error)>,
         total: usize,
     },
-    #[error("{action}")]
+    #[error("failed to {action}")]
     Io { action: String, source: io::Error },
     #[error("there is no key {key} at revision {revision}")]
     NoSuchKey { key: String, revision: i64 },

@@ -204,13 +204,13 @@ fn switch(name: &str) -> Option<bool> {
 }
 
 fn no_endpoint() -> CliError {
-    CliError::Usage("--endpoints names no URL".to_owned())
+    CliError::Usage("--endpoints must contain at least one URL".to_owned())
 }
 
 /// The revision of a member, if it answers.
 async fn revision(endpoint: &Endpoint) -> Option<i64> {
     let mut client = endpoint.connect().await.ok()?;
-    let status = etcd::call("read the status", CALL_TIMEOUT, client.status())
+    let status = etcd::call("read etcd's status", CALL_TIMEOUT, client.status())
         .await
         .ok()?;
     Some(status.header()?.revision())

@@ -102,7 +102,10 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let restored = match attempt(&args, &store, history).await {
         // A bad download, or a listing during which retention deletes, looks like damage too.
         Err(error) if error.exit() == Exit::Damaged => {
-            warn!(error = error_chain(&error), "reading the backups a second time");
+            warn!(
+                error = error_chain(&error),
+                "the backups appear to be damaged, reading them again to rule out a temporary fault"
+            );
             attempt(&args, &store, history).await
         }
         // A real restore wouldn't write the history after the hashed revision.

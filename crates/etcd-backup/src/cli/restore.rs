@@ -158,7 +158,7 @@ fn advice(damage: &Damage) -> String {
     match damage.fallback {
         None => "; no other snapshots can restore that state".to_owned(),
         Some(Fallback { revision, lost: None }) => {
-            format!("; --fallback restores revision {revision} from the other snapshots, nothing is lost")
+            format!("; --fallback restores revision {revision} from the other snapshots, and nothing is lost")
         }
         Some(Fallback {
             revision,

@@ -40,7 +40,7 @@ pub(super) async fn ask(channel: Channel, password: Option<&Password>) -> Result
     {
         let token = token
             .parse()
-            .map_err(|_| Status::internal("etcd's token isn't ASCII"))?;
+            .map_err(|_| Status::internal("the authentication token from etcd isn't ASCII"))?;
         request.metadata_mut().insert("token", token);
     }
     let AuthStatusResponse { enabled, revision } =

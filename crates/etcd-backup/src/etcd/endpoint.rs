@@ -65,7 +65,7 @@ impl Endpoint {
             };
             Ok(auth_status::ask(channel, self.password.as_ref()).await?)
         };
-        call("ask for the state of authentication", CALL_TIMEOUT, ask).await
+        call("check whether authentication is enabled", CALL_TIMEOUT, ask).await
     }
 
     pub(super) async fn read_tls(&self) -> Result<Option<Tls>, EtcdError> {

@@ -86,7 +86,7 @@ impl fmt::Display for Note {
             Self::Abandoned { cluster, time } => write!(
                 f,
                 "a restore at {time:.0} abandoned the timeline of cluster {cluster} (--timeline {cluster}): \
-                 its changes after the restored point were undone"
+                 that cluster's changes after the restored point were undone"
             ),
             Self::OtherCluster { cluster, .. } => write!(
                 f,
@@ -273,7 +273,7 @@ impl Span {
         for entry in log {
             let entry = entry.map_err(|source| {
                 Refusal::Engine(assemble::Error::Io {
-                    action: "read of a temporary file in",
+                    action: "read a temporary file in",
                     path: query.options.scratch.clone(),
                     source,
                 })

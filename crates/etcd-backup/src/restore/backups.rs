@@ -342,7 +342,8 @@ impl Backups {
         {
             let end = plan.covered_until();
             warnings.push(format!(
-                "the backups end at {end}: if anything was written between then and {time}, it is missing"
+                "the backups end at {end}: if anything was written between then and {time}, it is missing \
+                 from the restored data"
             ));
         }
         warnings.extend(plan.passed_over.iter().map(ToString::to_string));

@@ -123,7 +123,7 @@ impl Destination {
                 };
                 return Ok((before != Some(restored)).then_some(
                     "users and roles are restored from the full snapshot. Druid reapplies those that \
-                     EtcdUsers define; repeat any later changes to the others",
+                     EtcdUsers define; repeat any later changes to other users and roles",
                 ));
             }
         };
@@ -133,8 +133,9 @@ impl Destination {
         if let Replaces::Serving(present) = self.replaces {
             if present.enabled && !restored.enabled {
                 return Err(Refusal::AuthenticationLost {
-                    cause: "it is on in the cluster",
-                    remedy: "Choose a later state, or set spec.etcd.authentication to true, so that it stays on",
+                    cause: "it is on in the running cluster",
+                    remedy: "Choose a later state, or set spec.etcd.authentication to true, so that \
+                         authentication stays on",
                 });
             }
             return Ok((present != restored).then_some("users, roles and passwords are reverted too"));
@@ -150,7 +151,7 @@ impl Destination {
         }
         Err(Refusal::AuthenticationLost {
             cause: match auth {
-                RestoredAuth::Lost => "the cluster enabled it later",
+                RestoredAuth::Lost => "the cluster enabled it after the full snapshot",
                 _ => {
                     "the Etcd sets spec.etcd.authSecretRef, so authentication may have been enabled after \
                      the last snapshot"

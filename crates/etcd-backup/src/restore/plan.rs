@@ -138,13 +138,16 @@ impl PinnedPlan {
         // more revisions than its name says.
         let may_be_later = self.keys.is_none() && plan.target == RestoreTarget::Latest;
         let difference = if revision < self.revision || (revision > self.revision && !may_be_later) {
-            format!("revision {revision} instead of {}", self.revision)
+            format!(
+                "the restore reaches revision {revision} instead of {}",
+                self.revision
+            )
         } else if plan.pin(self.revision, self.keys) != *self {
             format!("snapshots in the chain of {} were replaced", self.full_snapshot)
         } else if let (Some(promised), Some(keys)) = (self.keys, keys)
             && promised != keys
         {
-            format!("{keys} keys instead of {promised}")
+            format!("the number of keys is {keys} instead of {promised}")
         } else {
             return Ok(());
         };

@@ -53,7 +53,9 @@ pub enum Refusal {
          approve the new result"
     )]
     PlanChanged(String),
-    #[error("anybody could read the restored data: authentication is off in it, but {cause}. {remedy}")]
+    #[error(
+        "anybody could read the restored data: authentication is off in that data, but {cause}. {remedy}"
+    )]
     AuthenticationLost {
         cause: &'static str,
         remedy: &'static str,
@@ -73,9 +75,9 @@ pub enum Refusal {
     /// The text describes what doesn't fit.
     #[error("the volume has no room for {0}: raise spec.storageCapacity")]
     VolumeTooSmall(String),
-    #[error("read the users in the restored data")]
+    #[error("failed to read the users in the restored data")]
     UsersUnreadable(#[source] io::Error),
-    #[error("remove the restored data, which must not be used ({refusal})")]
+    #[error("failed to remove the restored data, which must not be used ({refusal})")]
     NotRemoved { refusal: String, source: io::Error },
 }
 

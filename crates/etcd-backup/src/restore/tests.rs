@@ -213,7 +213,7 @@ fn a_pinned_plan_runs_whatever_was_stored_since_and_no_other() {
     for (result, cause) in [
         (run(&all, "b", 20, 7), "were replaced"),
         (run(&all, "a", 19, 7), "revision 19 instead of 20"),
-        (run(&all, "a", 20, 2), "2 keys instead of 7"),
+        (run(&all, "a", 20, 2), "the number of keys is 2 instead of 7"),
         (run(&[F20, D26], "a", 20, 7), F8),
     ] {
         let refusal = result.unwrap_err();

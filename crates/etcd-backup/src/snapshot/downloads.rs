@@ -230,7 +230,7 @@ impl<F: FnOnce() -> io::Result<Box<dyn Read + Send>>> Read for LazyReader<F> {
         }
         match &mut self.reader {
             Some(reader) => reader.read(out),
-            None => Err(interrupted("it couldn't be opened").into()),
+            None => Err(interrupted("the snapshot couldn't be opened").into()),
         }
     }
 }

@@ -186,7 +186,7 @@ fn exit_codes_tell_failures_from_wrong_usage() {
     for (args, message) in [
         (
             &["--revision", "56"][..],
-            "revision 56 is in no snapshot: they end at 55",
+            "revision 56 is in no snapshot: the snapshots end at revision 55",
         ),
         (
             &["--time", "2020-01-01T00:00:00Z"],

@@ -207,7 +207,7 @@ fn a_change_that_was_received_late_is_within_the_span_of_its_outage() {
     let name = format!("v2/Incr-00000003-00000003-{}", BEGIN + 51);
     fs::write(store.join(name), encoder.finish().unwrap().0).unwrap();
     let until = |second: i64| keys(&store, &["log", "/late", &format!("--until=@{}", BEGIN + second)]).ok();
-    until(20).prints(&["/late (received late, made after 2023-11-14T22:13:30Z)"]);
+    until(20).prints(&["/late (received late; the change was made after 2023-11-14T22:13:30Z)"]);
     assert_eq!(until(9).out, "");
 }
 

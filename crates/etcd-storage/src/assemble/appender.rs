@@ -57,7 +57,7 @@ impl Appender {
             file.seek(SeekFrom::End(0))?;
             Ok(BufWriter::with_capacity(BUFFER, file))
         });
-        let sink = sink.map_err(Error::write("write of the database"))?;
+        let sink = sink.map_err(Error::write("write the database"))?;
         Ok(Self {
             pages: PageWriter::new(sink, db.page_size(), db.page_count()),
             tree: TreeBuilder::new(bucket::KEY, db.page_size(), 100),

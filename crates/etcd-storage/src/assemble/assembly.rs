@@ -56,7 +56,7 @@ pub(crate) fn assemble(
     if let Some(max_size) = max_size {
         let progress = &mut ProgressReporter::new(objects.len(), &mut on_progress);
         let file = options.create_file()?;
-        let handle = file.try_clone().map_err(Error::write("write of the database"))?;
+        let handle = file.try_clone().map_err(Error::write("write the database"))?;
         let whole = options.with_writeback(&file, || {
             read_ahead(&objects, |readers| {
                 with_history(readers, handle, max_size, options, progress)

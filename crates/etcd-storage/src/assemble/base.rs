@@ -69,7 +69,8 @@ impl Base {
             let Some((key, value)) = RecordKey::parse(entry.key).zip(KeyValue::parse(entry.value)) else {
                 return Err(in_base(bolt::Error::Page {
                     page: records.root_page(),
-                    what: "is the root of bucket key, which has an entry that isn't a record",
+                    what: "is the root of the bucket `key`, which contains an entry that isn't an etcd \
+                         key-value record",
                 }));
             };
             if key.revision.main > self.revision {
@@ -95,11 +96,7 @@ impl Base {
 
     /// A second handle of the same database.
     pub(super) fn try_clone(&self) -> Result<Self, Error> {
-        let handle = || {
-            self.file
-                .try_clone()
-                .map_err(Error::write("read of the database"))
-        };
+        let handle = || self.file.try_clone().map_err(Error::write("read the database"));
         let db = Db::from_file(handle()?).map_err(|source| self.error(source))?;
         Ok(self.in_file(handle()?, db))
     }
@@ -120,7 +117,7 @@ impl Base {
 }
 
 fn copy_small_buckets(db: &Db, mut file: &File) -> Result<Db, bolt::Error> {
-    let failed = &bolt::Error::io("write of the database");
+    let failed = &bolt::Error::io("write the database");
     file.seek(SeekFrom::Start((HEAD_PAGES * db.page_size()) as u64))
         .map_err(failed)?;
     let mut writer = BulkWriter::new(BufWriter::new(file), db.page_size());
@@ -131,7 +128,7 @@ fn copy_small_buckets(db: &Db, mut file: &File) -> Result<Db, bolt::Error> {
             if entry.is_bucket {
                 return Err(bolt::Error::Page {
                     page: small.root_page(),
-                    what: "is the root of a bucket that holds buckets",
+                    what: "is the root of a bucket with nested buckets, which etcd never creates",
                 });
             }
             writer.put(entry.key, &[entry.value])?;
@@ -157,9 +154,9 @@ pub(super) fn write_base(
         // The tree of this meta page is damaged: nothing may use it again.
         let at = previous.lost_meta * summary.page_size as u64;
         file.write_all_at(&[0; HEADER + META], at)
-            .map_err(Error::io("write of", path))?;
+            .map_err(Error::io("write", path))?;
     }
-    let handle = file.try_clone().map_err(Error::io("read of", path))?;
+    let handle = file.try_clone().map_err(Error::io("read", path))?;
     let db = Db::from_file(handle).map_err(|source| database_error(&object.name, source))?;
     let info = DbInfo::read(&db).map_err(|source| database_error(&object.name, source))?;
     if info.revision < object.last && summary.warnings.previous.is_none() {
@@ -206,7 +203,7 @@ fn copy_verified(
         if count == 0 {
             break;
         }
-        file.write_all(chunk).map_err(Error::io("write of", path))?;
+        file.write_all(chunk).map_err(Error::io("write", path))?;
         scanner.update(chunk);
         reader.consume(count);
         progress.add_bytes(count as u64)?;

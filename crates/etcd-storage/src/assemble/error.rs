@@ -20,29 +20,32 @@ pub enum Error {
     #[error("delta snapshot {object}: {source}")]
     Delta { object: String, source: delta::Error },
     /// Revisions are missing between two snapshots, or within one. `object` is the one that begins too late.
-    #[error("revisions {from} to {to} are missing before those in {object}")]
+    #[error("revisions {from} to {to} are missing before the next revision in snapshot {object}")]
     Gap { object: String, from: i64, to: i64 },
     /// A snapshot ends at another revision than its name says.
-    #[error("{object} ends at revision {found}, but its name says {stated}")]
+    #[error("snapshot {object} ends at revision {found}, but its name says {stated}")]
     LastRevisionMismatch { object: String, stated: i64, found: i64 },
     /// The target is before the history of the chain, which is compacted up to `compacted`.
-    #[error("revision {target} can't be read from {object}: its history begins after {compacted}")]
+    #[error(
+        "revision {target} can't be read from {object}: its history is compacted, and begins after revision \
+         {compacted}"
+    )]
     TargetCompacted {
         object: String,
         target: i64,
         compacted: i64,
     },
     /// The chain ends before the target.
-    #[error("revision {target} isn't available: the chain ends at {reached}")]
+    #[error("revision {target} isn't available: the snapshots end at revision {reached}")]
     TargetNotReached { target: i64, reached: i64 },
     /// A restore to a point in time needs to know when each event was received.
-    #[error("delta snapshot {object} doesn't say when revision {revision} was received")]
+    #[error("delta snapshot {object} doesn't record when revision {revision} was received")]
     NoTime { object: String, revision: i64 },
     /// The steward has received the event late.
     #[error(
         "revision {revision} was written between {not_before} and {received}, so the state at the requested \
-         time isn't known: choose a revision of the same timeline instead (--revision), up to {before} for \
-         the state before it", before = .revision - 1
+         time isn't known: choose a revision of the same timeline instead (--revision), such as {before} \
+         for the state before that write", before = .revision - 1
     )]
     TimeUnknown {
         revision: i64,
@@ -59,10 +62,10 @@ pub enum Error {
     /// The check of a compacted snapshot found something else than the compaction wrote.
     #[error("the compacted snapshot failed its consistency check: {0}")]
     Miscomputed(String),
-    #[error("write of the database failed")]
+    #[error("the database couldn't be written")]
     Write(#[source] bolt::Error),
     /// A file or folder can't be created, written or removed.
-    #[error("{action} {path} failed")]
+    #[error("failed to {action} {path}")]
     Io {
         action: &'static str,
         path: PathBuf,
@@ -70,7 +73,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The caller's [`OnProgress`](super::OnProgress) stopped the work.
-    #[error("stopped before the end")]
+    #[error("the operation was stopped before it was complete")]
     Stopped,
 }
 

@@ -92,7 +92,7 @@ impl Assembly {
         let root = write_root_bucket(buckets.into_iter().collect(), &mut pages).map_err(Error::Write)?;
         let mut meta = *db.meta();
         (meta.root.root, meta.high_water, meta.freelist) = (root, pages.next_page(), NO_FREELIST);
-        commit(&file, pages.into_sink(), meta, self.durability).map_err(Error::io("write of", &self.path))?;
+        commit(&file, pages.into_sink(), meta, self.durability).map_err(Error::io("write", &self.path))?;
         Ok(FinalizedDb {
             db: reopen(file, &self.path, self.revision)?,
             leases,

@@ -41,15 +41,13 @@ pub(crate) struct AssembleOptions<'a> {
 
 impl AssembleOptions<'_> {
     pub(super) fn create_file(&self) -> Result<File, Error> {
-        self.file
-            .create()
-            .map_err(Error::io("write of", &self.file.path()))
+        self.file.create().map_err(Error::io("write", &self.file.path()))
     }
 
     /// Makes way for another file. The present one lasts for as long as it is open.
     pub(super) fn unlink_file(&self) -> Result<(), Error> {
         let path = self.file.path();
-        fs::remove_file(&path).map_err(Error::io("removal of", &path))
+        fs::remove_file(&path).map_err(Error::io("remove", &path))
     }
 
     /// Runs `write`, and meanwhile syncs the file, unless that is temporary.
@@ -61,7 +59,7 @@ impl AssembleOptions<'_> {
         match self.durability {
             Durability::Temporary => write(),
             Durability::Synced => {
-                with_writeback(file, write).map_err(Error::io("sync of", &self.file.path()))?
+                with_writeback(file, write).map_err(Error::io("sync", &self.file.path()))?
             }
         }
     }

@@ -61,8 +61,8 @@ pub(crate) fn scan(
 ) -> Result<Scanned, Error> {
     let objects: Vec<&Object> = iter::once(&chain.base).chain(&chain.deltas).collect();
     let progress = &mut ProgressReporter::new(objects.len(), &mut on_progress);
-    let file = tempfile::tempfile_in(options.scratch)
-        .map_err(Error::io("creation of a file in", options.scratch))?;
+    let file =
+        tempfile::tempfile_in(options.scratch).map_err(Error::io("create a file in", options.scratch))?;
     let assemble_options = AssembleOptions {
         file: &SafePath::in_trusted_parent(&options.scratch.join("db")),
         target: options.target,

@@ -72,7 +72,7 @@ impl<'c> Selection<'c> {
             // The empty record of an earlier restore gives way to that of this one.
             let is_replaced = key.is_empty() && options.bump_revision.is_some();
             let added = keep.add(key, is_replaced || (tombstone && revision < compact_revision));
-            added.map_err(Error::write("write of a temporary file"))
+            added.map_err(Error::write("write a temporary file"))
         };
         let mut leaves = Vec::new();
         base.for_each_record(progress, &mut |_| {}, &mut |record| {
@@ -103,7 +103,7 @@ impl<'c> Selection<'c> {
         }
         Ok(Self {
             revision: replay.finish()?,
-            keep: keep.finish().map_err(Error::write("read of a temporary file"))?,
+            keep: keep.finish().map_err(Error::write("read a temporary file"))?,
             examined,
             base_records,
             leaves,
@@ -170,8 +170,8 @@ impl<'c> Selection<'c> {
                     Ok(())
                 })?;
                 if sha256 != delta.sha256 {
-                    let replaced = io::Error::other("the snapshot was replaced meanwhile");
-                    return Err(Error::io("second read of", Path::new(&object.name))(replaced));
+                    let replaced = io::Error::other("the snapshot was replaced after it was first read");
+                    return Err(Error::io("reread", Path::new(&object.name))(replaced));
                 }
             }
             Ok(())

@@ -22,9 +22,11 @@ pub(super) fn with_writeback<T>(file: &File, write: impl FnOnce() -> T) -> io::R
         });
         let written = write();
         drop(writing);
-        let synced = syncing
-            .join()
-            .unwrap_or_else(|_| Err(io::Error::other("the syncing thread died")));
+        let synced = syncing.join().unwrap_or_else(|_| {
+            Err(io::Error::other(
+                "the thread that syncs the file to disk ended unexpectedly",
+            ))
+        });
         synced.map(|()| written)
     })
 }

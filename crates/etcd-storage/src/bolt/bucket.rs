@@ -24,7 +24,7 @@ impl Db {
             if !entry.is_bucket {
                 return Err(Error::Page {
                     page,
-                    what: "holds a plain key beside the buckets",
+                    what: "contains a plain key where only buckets are allowed",
                 });
             }
             buckets.push(Bucket::read(entry.key, entry.value, page)?);
@@ -47,7 +47,7 @@ impl Bucket {
     pub(super) fn read(name: &[u8], value: &[u8], page: u64) -> Result<Self, Error> {
         let header = BucketHeader::read(value).ok_or(Error::Page {
             page,
-            what: "holds a bucket without a header",
+            what: "contains a bucket without a header",
         })?;
         let inline_page = if header.root == 0 {
             value[BUCKET..].to_vec()

@@ -150,7 +150,7 @@ pub(crate) fn write_root_bucket<W: Write>(
         Root::Page(root) => Ok(root),
         Root::Inline(_) => Err(Error::Page {
             page: 0,
-            what: "is the root bucket, which has no entry to be in",
+            what: "is the root bucket, which can't be stored inline",
         }),
     }
 }

@@ -40,7 +40,7 @@ fn check_bucket(db: &Db, cursor: &mut Cursor<'_>, pages: &mut PageSet, nesting: 
             if nesting == MAX_NESTING {
                 return Err(Error::Page {
                     page: bucket.root_page(),
-                    what: "is the root of a bucket nested too deep",
+                    what: "is the root of a bucket that is nested too deeply",
                 });
             }
             check_bucket(db, &mut bucket.cursor(db), pages, nesting + 1)?;
@@ -86,7 +86,7 @@ fn check_freelist(db: &Db, pages: &mut PageSet) -> Result<(), Error> {
             .and_then(|at| u64_at(&bytes, at))
             .ok_or_else(|| damaged(FREELIST_TOO_SHORT))?;
         if !(2..db.page_count()).contains(&free) {
-            return Err(damaged("lists a page outside of the file"));
+            return Err(damaged("lists a free page outside of the file"));
         }
         pages
             .insert(free)

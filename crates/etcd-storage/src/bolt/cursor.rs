@@ -173,9 +173,9 @@ impl<'a> Cursor<'a> {
 
     fn enter_inline(&mut self, page: &[u8]) -> Result<(), Error> {
         let damaged = |what| Error::Page { page: 0, what };
-        let header = PageHeader::read(page).ok_or_else(|| damaged("inline bucket without a page"))?;
+        let header = PageHeader::read(page).ok_or_else(|| damaged("of an inline bucket is missing"))?;
         if header.flags != LEAF_PAGE {
-            return Err(damaged("inline bucket whose page isn't a leaf"));
+            return Err(damaged("of an inline bucket isn't a leaf page"));
         }
         self.stack.push(Frame {
             page: page.to_vec(),

@@ -31,12 +31,12 @@ impl Db {
     /// Opens a database for reading. Takes no lock: the caller must know that nobody writes. Fails if the
     /// file has no valid meta page or is shorter than its pages.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        Self::from_file(File::open(path).map_err(Error::io("open of the database"))?)
+        Self::from_file(File::open(path).map_err(Error::io("open the database"))?)
     }
 
     /// As [`Db::open`], for a file that is open for reading.
     pub fn from_file(file: File) -> Result<Self, Error> {
-        let io = Error::io("read of the meta pages");
+        let io = Error::io("read the database's meta pages");
         let len = file.metadata().map_err(&io)?.len();
         let meta = read_meta(&file, len)?;
         // bbolt grows a file ahead of its pages, so it can be longer than they are; it must not be shorter.
@@ -111,10 +111,10 @@ impl Db {
         self.read_at(page, into, present, 0)?;
         let header = PageHeader::read(into).ok_or_else(|| damaged("has no header"))?;
         if header.id != page {
-            return Err(damaged("has the number of another page"));
+            return Err(damaged("has the number of another page in its header"));
         }
         if !matches!(header.flags, BRANCH_PAGE | LEAF_PAGE) {
-            return Err(damaged("is neither a branch nor a leaf"));
+            return Err(damaged("is neither a branch page nor a leaf page"));
         }
         if page + u64::from(header.overflow) >= self.meta.high_water {
             return Err(damaged(OVER_END_OF_FILE));
@@ -137,7 +137,7 @@ impl Db {
         let offset = page * self.meta.page_size as u64 + present as u64;
         self.file
             .read_exact_at(&mut into[present..], offset)
-            .map_err(Error::io("read of a page"))
+            .map_err(Error::io("read a database page"))
     }
 }
 
@@ -148,7 +148,7 @@ fn read_meta(file: &File, len: u64) -> Result<Meta, Error> {
         match file.read_exact_at(&mut page, offset) {
             Ok(()) => Ok(Meta::read(&page)),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Err(MetaError::Short)),
-            Err(error) => Err(Error::io("read of the meta pages")(error)),
+            Err(error) => Err(Error::io("read the database's meta pages")(error)),
         }
     };
     let first = at(0)?;

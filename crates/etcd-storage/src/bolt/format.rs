@@ -148,17 +148,17 @@ impl BucketHeader {
 /// Why a meta page isn't valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetaError {
-    #[error("too short")]
+    #[error("the file is too short")]
     Short,
     /// Another kind of file, or one from a machine with another byte order.
     #[error("not a bbolt file")]
     Magic,
-    #[error("unknown version of the format")]
+    #[error("unknown version of the bbolt format")]
     Version,
     /// The page was torn by a crash, or altered.
     #[error("checksum does not match")]
     Checksum,
-    #[error("impossible page size")]
+    #[error("invalid page size")]
     PageSize,
 }
 

@@ -62,7 +62,7 @@ impl Cursor<'_> {
                 if frame.header.flags != BRANCH_PAGE {
                     return Err(Error::Page {
                         page: neighbor,
-                        what: "is a leaf beside branches",
+                        what: "is a leaf page on a level of branch pages",
                     });
                 }
                 branches[level] = children_below(&frame, &|_| true)?;

@@ -12,7 +12,7 @@ pub(crate) fn create(
 ) -> Result<(), Error> {
     let mut writer = BulkWriter::new(Vec::new(), page_size);
     fill(&mut writer)?;
-    fs::write(path, finish(writer)?).map_err(Error::io("write of the database"))
+    fs::write(path, finish(writer)?).map_err(Error::io("write the database"))
 }
 
 /// The bytes of the whole database.

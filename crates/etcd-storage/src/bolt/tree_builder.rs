@@ -182,7 +182,7 @@ impl TreeBuilder {
         parts.extend_from_slice(value);
         let page = pages
             .append(LEAF_PAGE, 1, &parts)
-            .map_err(Error::io("write of a page"))?;
+            .map_err(Error::io("write a database page"))?;
         self.add_child(pages, 0, key.to_vec(), page)
     }
 
@@ -191,7 +191,7 @@ impl TreeBuilder {
         let count = self.leaf.sizes.len();
         let page = pages
             .append(LEAF_PAGE, count, &[&elements, &self.leaf.data])
-            .map_err(Error::io("write of a page"))?;
+            .map_err(Error::io("write a database page"))?;
         self.leaf.sizes.clear();
         self.leaf.data.clear();
         let first_key = self.leaf.first_key.clone();
@@ -229,7 +229,7 @@ impl TreeBuilder {
         level_page.flushed = true;
         let rest = level_page.children.split_off(count);
         let children = std::mem::replace(&mut level_page.children, rest);
-        let page = write_branch(pages, &children).map_err(Error::io("write of a page"))?;
+        let page = write_branch(pages, &children).map_err(Error::io("write a database page"))?;
         let first = children
             .into_iter()
             .next()

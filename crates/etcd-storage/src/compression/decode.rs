@@ -134,7 +134,7 @@ fn expect_end(source: &mut impl BufRead) -> io::Result<()> {
     } else {
         Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "bytes follow the end of the compressed stream",
+            "there is extra data after the end of the compressed stream",
         ))
     }
 }

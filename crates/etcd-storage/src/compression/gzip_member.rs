@@ -59,7 +59,9 @@ pub(super) fn decompress(member: &[u8], len: usize) -> Block {
     let inflated = Decompressor::new().deflate_decompress(deflated, &mut data);
     let inflated = inflated.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     if inflated != len || end[..4] != crc32(&data).to_le_bytes() {
-        return Err(invalid_data("a gzip member doesn't match its checksum"));
+        return Err(invalid_data(
+            "a part of the gzip stream doesn't match its checksum",
+        ));
     }
     Ok(data)
 }

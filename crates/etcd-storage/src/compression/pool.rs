@@ -96,5 +96,5 @@ fn start_threads(threads: usize, work: &Arc<Work>) -> io::Result<Sender<Job>> {
 }
 
 fn lost_thread() -> io::Error {
-    io::Error::other("a compression thread ended early")
+    io::Error::other("a compression thread ended unexpectedly")
 }

@@ -19,17 +19,18 @@ const VALUE_CHUNK: usize = 48 << 10;
 /// Why a delta can't be written.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {
-    #[error("write of the delta failed")]
+    #[error("failed to write the delta snapshot")]
     Write(#[from] io::Error),
     /// Events must be written in the order of their revisions. `last` is 0 for the first event.
-    #[error("event of revision {found} after one of revision {last}: deltas are written in order")]
+    #[error("the events of a delta snapshot must be in order, but revision {found} follows revision {last}")]
     Order { last: i64, found: i64 },
     /// [`Decoder`](super::Decoder) wouldn't accept the event.
     #[error(
-        "event of revision {revision} has {len} bytes: more than {MAX_EVENT_SIZE} are not written to a delta"
+        "an event of revision {revision} has {len} bytes, but a delta snapshot allows at most \
+         {MAX_EVENT_SIZE} bytes per event"
     )]
     TooLarge { revision: i64, len: usize },
-    #[error("a delta without events is not written")]
+    #[error("a delta snapshot must contain at least one event")]
     Empty,
 }
 

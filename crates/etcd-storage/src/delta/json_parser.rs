@@ -158,7 +158,7 @@ impl<R: Read> Parser<R> {
             let end = chunk.is_empty();
             match sum {
                 Some(sum) => value = sum,
-                None => return self.malformed("integer out of the range of 64 bits"),
+                None => return self.malformed("integer that doesn't fit into 64 bits"),
             }
             self.reader.consume(count);
             digits += count;
@@ -175,7 +175,7 @@ impl<R: Read> Parser<R> {
             value.checked_neg()
         } {
             Some(value) => Ok(value),
-            None => self.malformed("integer out of the range of 64 bits"),
+            None => self.malformed("integer that doesn't fit into 64 bits"),
         }
     }
 
@@ -314,7 +314,7 @@ impl Base64Decoder {
     fn decode(&mut self, groups: &[u8], out: &mut Vec<u8>) -> Result<(), &'static str> {
         let Some(last) = groups.last() else { return Ok(()) };
         if self.padded {
-            return Err("base64 goes on after its padding");
+            return Err("base64 with data after its padding");
         }
         self.padded = *last == b'=';
         STANDARD.decode_append(groups, out).map_err(|_| "bad base64")

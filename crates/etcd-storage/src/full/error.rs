@@ -23,12 +23,12 @@ pub enum Error {
     #[error("not a database: {0}")]
     Meta(#[from] MetaError),
     /// The database of `len` bytes ends within a page, or before its last one.
-    #[error("database of {len} bytes is truncated: its pages have {page_size} bytes")]
+    #[error("database of {len} bytes is truncated: a page of {page_size} bytes is incomplete or missing")]
     Truncated { len: u64, page_size: usize },
     /// More follows than bbolt ever allocates behind the last page.
     #[error(
-        "contains data after the end of its database: {len} bytes so far, but its {pages} pages need \
-         {pages} x {page_size}"
+        "the snapshot contains data after the end of its database: it has at least {len} bytes, but the \
+         database has only {pages} pages of {page_size} bytes"
     )]
     TrailingData { len: u64, pages: u64, page_size: usize },
     /// The structure of the database is damaged, whether or not the checksum matches.
@@ -39,7 +39,7 @@ pub enum Error {
     NoBucket { name: String },
     /// The newest state is damaged, but the one before is intact.
     #[error(
-        "{source}; the transaction before it ({}) is intact, at revision {}: `restore --use-previous-meta` \
+        "{source}; the previous transaction ({}) is intact, at revision {}: `restore --use-previous-meta` \
          restores that state, and later writes are lost",
         previous.txid, previous.revision
     )]
@@ -50,11 +50,11 @@ pub enum Error {
     },
     /// The structure is intact, but there is no checksum that covers the data.
     #[error(
-        "has no SHA-256 at its end, like a database that was copied out of a data directory; its structure \
-         is intact: `restore --skip-hash-check` restores it"
+        "the snapshot has no SHA-256 at its end, as is usual for a database that was copied out of a data \
+         directory. Its structure is intact, so `restore --skip-hash-check` restores it"
     )]
     NoChecksum,
     /// The temporary file of the scan can't be read. This says nothing about the snapshot.
-    #[error("the temporary file for the check can't be read")]
+    #[error("failed to read a temporary file while checking the snapshot")]
     TemporaryFile(#[source] io::Error),
 }

@@ -78,7 +78,7 @@ impl PageRunReader {
         let summary = if header.id + u64::from(header.overflow) >= high_water {
             Err(OVER_END_OF_FILE)
         } else if len > MAX_RUN_LEN {
-            Err("is longer than any that etcd writes")
+            Err("is larger than any page that etcd writes")
         } else if elements_end > len {
             Err(ELEMENT_OVER_END)
         } else if header.flags == BRANCH_PAGE && header.count == 0 {
@@ -104,9 +104,9 @@ impl PageRunReader {
 
     /// Summarizes the page of an inline bucket.
     fn read_inline(page: &[u8]) -> Result<LeafSummary, Fault> {
-        let header = PageHeader::read(page).ok_or("holds an inline bucket without a page")?;
+        let header = PageHeader::read(page).ok_or("contains an inline bucket without a page")?;
         if header.flags != LEAF_PAGE {
-            return Err("holds an inline bucket whose page isn't a leaf");
+            return Err("contains an inline bucket whose page isn't a leaf");
         }
         let header = PageHeader {
             id: 0,
@@ -117,7 +117,7 @@ impl PageRunReader {
         run.update(page);
         match run.finish()? {
             PageSummary::Leaf(leaf) if run.done => Ok(leaf),
-            PageSummary::Buckets(_) => Err("holds a bucket within a bucket"),
+            PageSummary::Buckets(_) => Err("contains a nested bucket, which etcd never creates"),
             _ => Err(ELEMENT_OVER_END),
         }
     }
@@ -203,10 +203,10 @@ impl PageRunReader {
         }
         // bbolt writes keys and values in the order of the elements.
         if element.key_offset < offset {
-            return Err("holds elements that overlap");
+            return Err("contains elements that overlap");
         }
         if element.key_len == 0 || element.key_len > MAX_KEY {
-            return Err("holds a key of an invalid length");
+            return Err("contains a key of an invalid length");
         }
         self.element = element;
         std::mem::swap(&mut self.previous_key, &mut self.key);
@@ -258,7 +258,7 @@ impl PageRunReader {
             _ => {}
         }
         if is_value_needed && self.element.value_left > MAX_HELD_VALUE as u64 {
-            return Err("holds a bucket or a revision that is too long");
+            return Err("contains a bucket entry or a revision number that is too long");
         }
         Ok(())
     }
@@ -315,7 +315,7 @@ impl PageRunReader {
     }
 
     fn add_bucket(&mut self, value: &[u8]) -> Result<(), Fault> {
-        let header = BucketHeader::read(value).ok_or("holds a bucket without a header")?;
+        let header = BucketHeader::read(value).ok_or("contains a bucket without a header")?;
         let root = if header.root == 0 {
             BucketRoot::Inline(Box::new(Self::read_inline(&value[BUCKET..])?))
         } else {

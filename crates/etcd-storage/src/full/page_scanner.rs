@@ -189,10 +189,7 @@ impl PageScanner {
             |runs: &VecDeque<PageRunReader>| runs.iter().map(PageRunReader::elements_len).sum::<usize>();
         while self.runs.len() > MAX_RUNS || (self.runs.len() > 1 && bytes(&self.runs) > MAX_RUN_BYTES) {
             let Some(run) = self.runs.pop_front() else { return };
-            self.keep(
-                run.header(),
-                Err("begins one of more overlapping page runs than the check can track"),
-            );
+            self.keep(run.header(), Err("overlaps too many other pages to be checked"));
         }
     }
 
@@ -201,7 +198,7 @@ impl PageScanner {
         self.encoded.clear();
         summary.encode(header.overflow, &mut self.encoded);
         if !self.summaries.put(header.id, &self.encoded) {
-            let fault = self.summaries.fault_code("holds more than the check can track");
+            let fault = self.summaries.fault_code("contains too much data to be checked");
             self.encoded.clear();
             PageSummary::Damaged(fault).encode(header.overflow, &mut self.encoded);
             self.summaries.put(header.id, &self.encoded);

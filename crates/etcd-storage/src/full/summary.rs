@@ -34,9 +34,12 @@ pub struct Warnings {
 impl Warnings {
     /// The warnings in one line; `None` when there are none.
     pub fn text(&self) -> Option<String> {
-        let freelist = self
-            .freelist
-            .map(|what| format!("the list of free pages {what}; etcd rebuilds it"));
+        let freelist = self.freelist.map(|what| {
+            format!(
+                "the list of free pages is invalid (a page {what}), which is harmless because etcd rebuilds \
+                 the list"
+            )
+        });
         let previous = self.previous.map(|previous| {
             format!(
                 "the newest transaction is lost; the one before it ({}) is intact, at revision {}",

@@ -312,7 +312,10 @@ fn a_wrong_freelist_is_a_warning() {
     assert_eq!(list(&[3], FREELIST_PAGE), Some("lists pages that are in use"));
     assert_eq!(list(&[3, 3], FREELIST_PAGE), Some("is used twice"));
     assert_eq!(list(&[u64::MAX], FREELIST_PAGE), Some("is outside of the file"));
-    assert_eq!(list(&[], 0), Some("isn't a list of free pages"));
+    assert_eq!(
+        list(&[], 0),
+        Some("should contain the list of free pages, but doesn't")
+    );
 }
 
 #[test]

@@ -92,7 +92,10 @@ impl Walker<'_> {
             }
             // An empty root: there are no buckets.
             PageSummary::Leaf(leaf) if leaf.first.is_empty() => Ok(()),
-            _ => Err(damaged(page, "holds a plain key beside the buckets")),
+            _ => Err(damaged(
+                page,
+                "contains a plain key where only buckets are allowed",
+            )),
         })?;
         for name in [bucket::KEY, bucket::META] {
             if buckets.iter().all(|bucket| bucket.name != name) {
@@ -114,7 +117,8 @@ impl Walker<'_> {
         let needs_records = bucket.name == bucket::KEY;
         let mut visit = |page: u64, leaf: &LeafSummary| {
             if needs_records && !leaf.only_records {
-                let what = "belongs to bucket key, but holds something that isn't a record";
+                let what =
+                    "belongs to the bucket `key`, but contains an entry that isn't an etcd key-value record";
                 return Err(damaged(page, what));
             }
             visit(leaf);
@@ -123,7 +127,10 @@ impl Walker<'_> {
         match &bucket.root {
             BucketRoot::Page(page) => self.tree(*page, &mut |page, summary| match summary {
                 PageSummary::Leaf(leaf) => visit(page, &leaf),
-                _ => Err(damaged(page, "holds a bucket within a bucket")),
+                _ => Err(damaged(
+                    page,
+                    "contains a nested bucket, which etcd never creates",
+                )),
             }),
             BucketRoot::Inline(leaf) => {
                 self.last_key.clone_from(&leaf.last);
@@ -195,7 +202,8 @@ impl Walker<'_> {
             .get(page, &mut self.bytes)
             .map_err(Error::TemporaryFile)?;
         let summary = PageSummary::decode(&self.bytes).filter(|_| exists);
-        let (summary, overflow) = summary.ok_or_else(|| damaged(page, "isn't a page of a tree"))?;
+        let (summary, overflow) =
+            summary.ok_or_else(|| damaged(page, "is neither a branch page nor a leaf page"))?;
         if let PageSummary::Damaged(fault) = summary {
             return Err(damaged(page, self.summaries.fault_text(fault)));
         }

@@ -79,7 +79,7 @@ impl<'a> Scratch<'a> {
     }
 
     pub(super) fn error(&self) -> impl Fn(io::Error) -> Error {
-        Error::io("use of temporary files in", &self.options.scratch)
+        Error::io("use temporary files in", &self.options.scratch)
     }
 
     fn check_room(&self) -> io::Result<()> {

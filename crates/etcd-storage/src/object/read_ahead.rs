@@ -107,7 +107,8 @@ impl BufRead for ObjectReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         if self.used == self.chunk.len() && !self.done {
             let next = self.chunks.as_ref().and_then(|chunks| chunks.recv().ok());
-            let next = next.ok_or_else(|| io::Error::other("the reading thread ended early"))??;
+            let next = next
+                .ok_or_else(|| io::Error::other("the thread that reads the snapshot ended unexpectedly"))??;
             let buffer = mem::replace(&mut self.chunk, next);
             if !buffer.is_empty() {
                 // The thread may have ended.

@@ -306,8 +306,8 @@ fn finds_damage_to_log_and_snap_file() {
 /// etcd would assign the same indexes again.
 #[test]
 fn rejects_a_log_that_ends_before_the_database() {
-    assert!(reason(sanity(data_dir(7).path(), NO_TIMEOUT)).contains("write-ahead log ends at 1"));
-    assert!(reason(full(data_dir(7).path(), NO_TIMEOUT)).contains("write-ahead log ends at 1"));
+    assert!(reason(sanity(data_dir(7).path(), NO_TIMEOUT)).contains("write-ahead log ends at index 1"));
+    assert!(reason(full(data_dir(7).path(), NO_TIMEOUT)).contains("write-ahead log ends at index 1"));
     assert!(
         matches!(full(data_dir(0).path(), NO_TIMEOUT), Verdict::Valid(_)),
         "an index that was never stored"

@@ -3,9 +3,9 @@ use std::io;
 /// Why a log can't be read. File names are without their folder.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("read of the write-ahead log failed")]
+    #[error("failed to read the write-ahead log")]
     Io(#[from] io::Error),
-    #[error("no write-ahead log files")]
+    #[error("there are no write-ahead log files")]
     Empty,
     /// A file of the sequence is missing.
     #[error("write-ahead log file {0} is missing")]

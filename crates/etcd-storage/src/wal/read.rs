@@ -189,13 +189,13 @@ impl Reader {
                     self.info.torn_tail = true;
                     return Ok(());
                 }
-                Frame::TooLong => return Err(damaged(at, "record is longer than any that etcd writes")),
-                Frame::Torn => return Err(damaged(at, "record extends past the end of the file")),
+                Frame::TooLong => return Err(damaged(at, "a record is longer than any that etcd writes")),
+                Frame::Torn => return Err(damaged(at, "a record extends past the end of the file")),
             };
             let record = Record::decode(&self.frame[..self.frame.len() - padding]);
             let checked = match record {
                 Ok(record) => self.add_record(&record),
-                Err(_) => Err("record can't be decoded"),
+                Err(_) => Err("a record can't be decoded"),
             };
             match checked {
                 Ok(()) => at += 8 + self.frame.len() as u64,
@@ -258,7 +258,7 @@ impl Reader {
         match record.kind {
             record_type::METADATA => {
                 if self.metadata.as_deref().is_some_and(|before| before != data) {
-                    return Err("metadata differs from that of the files before");
+                    return Err("metadata differs from that of the earlier files");
                 }
                 let metadata = Metadata::decode(data).map_err(|_| "metadata can't be decoded")?;
                 self.metadata = Some(data.to_vec());
@@ -266,7 +266,7 @@ impl Reader {
                 info.cluster_id = Some(Id(metadata.cluster_id));
             }
             record_type::ENTRY => {
-                let entry = Entry::decode(data).map_err(|_| "entry can't be decoded")?;
+                let entry = Entry::decode(data).map_err(|_| "a Raft entry can't be decoded")?;
                 if entry.index > info.last_index.saturating_add(1) {
                     info.complete_from = info.complete_from.max(entry.index);
                 }
@@ -283,18 +283,19 @@ impl Reader {
                 (info.last_index, info.last_term) = (entry.index, entry.term);
             }
             record_type::STATE => {
-                let state = HardState::decode(data).map_err(|_| "state can't be decoded")?;
+                let state = HardState::decode(data).map_err(|_| "the Raft state can't be decoded")?;
                 info.commit = state.commit;
                 info.has_voted |= state.vote != 0;
             }
             record_type::SNAPSHOT => {
-                let snapshot = WalSnapshot::decode(data).map_err(|_| "snapshot can't be decoded")?;
+                let snapshot = WalSnapshot::decode(data)
+                    .map_err(|_| "the record of a Raft snapshot can't be decoded")?;
                 info.snapshots.push(LogPosition {
                     term: snapshot.term,
                     index: snapshot.index,
                 });
             }
-            _ => return Err("record of an unknown type"),
+            _ => return Err("a record has an unknown type"),
         }
         Ok(())
     }

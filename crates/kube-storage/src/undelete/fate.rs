@@ -134,12 +134,12 @@ impl<'a> Planner<'a> {
         }
         if self.may_release_volume(id) {
             return Some(
-                "it may be bound differently now, and overwriting it could delete a volume".to_owned(),
+                "its volume binding may have changed, and overwriting it could delete a volume".to_owned(),
             );
         }
         let facts = self.facts(id)?;
         if facts.is_terminating() {
-            return Some("it was already terminating at that point".to_owned());
+            return Some("it was already terminating at the point that is restored".to_owned());
         }
         let is_missing = |owner: &Owner| {
             let is_owner = |other: &ObjectId| match self.outcome(other, generations) {
@@ -201,7 +201,10 @@ impl<'a> Planner<'a> {
                 ..
             }) if *uid != facts.metadata.uid => "belongs to another claim now",
             _ => return self.has_grandparent(id).then(|| {
-                format!("{id} is written a second after its owner, which may create an empty claim first: pause that controller if you can")
+                format!(
+                    "{id} is written a second after its owner, which may create an empty claim first: pause \
+                     the owner's controller if you can"
+                )
             }),
         };
         Some(format!("{id} is restored without its data: {volume} {loss}"))

@@ -80,8 +80,9 @@ impl Candidates {
         plan.places = order::places(&nodes)
             .map(|(id, place)| (registry.key(id), place))
             .collect();
-        let left_out = counts(&derived)
-            .map(|counts| format!("left out, because controllers create them again: {counts}"));
+        let left_out = counts(&derived).map(|counts| {
+            format!("these objects are left out, because controllers create them again: {counts}")
+        });
         let unchecked = counts(&unreadable).map(|counts| {
             format!(
                 "these objects are encrypted or unreadable, so they are written last, without a check of their owners and addresses, or of \

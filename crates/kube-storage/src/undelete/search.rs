@@ -231,16 +231,16 @@ impl Cutoffs {
             .partition(|(id, deletion)| self.of_object(id).is_some_and(|cutoff| cutoff <= deletion.ended));
         let times = || undone.iter().map(|(_, deletion)| deletion.time);
         let span = times().min().zip(times().max());
-        let span =
-            span.map(|(first, last)| format!("this undoes deletions between {first:.0} and {last:.0}"));
+        let span = span
+            .map(|(first, last)| format!("the restore undoes deletions between {first:.0} and {last:.0}"));
         let earlier: Vec<_> = earlier
             .iter()
             .filter(|(id, _)| !id.is_of_derived_kind())
             .collect();
         let before = earlier.iter().map(|(_, deletion)| deletion.began - 1).min().map(|revision| {
             format!(
-                "objects that were deleted shortly before their namespace or definition, and stay deleted: \
-                 {}. To restore them too, use the point rev:{revision}",
+                "objects that were deleted shortly before their namespace or CustomResourceDefinition, and \
+                 stay deleted: {}. To restore them too, use the point rev:{revision}",
                 earlier.len()
             )
         });

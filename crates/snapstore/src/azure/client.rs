@@ -53,7 +53,8 @@ impl Client {
             .get("storageAccount")?
             .or_else(|| builder.get_config_value(&AzureConfigKey::AccountName))
             .or_else(|| account_in(config.endpoint.as_deref()?));
-        let missing = "no storageAccount is given: set it in the Secret, or the endpoint https://ACCOUNT.blob.core.windows.net";
+        let missing = "no storageAccount is given: set it in the Secret, or set the endpoint to \
+             https://ACCOUNT.blob.core.windows.net";
         let account = account.ok_or_else(|| unavailable(missing))?.to_lowercase();
         let container = config.container()?;
         let endpoint = endpoint(config, &fields, &account)?;

@@ -77,14 +77,15 @@ impl Difference {
                 format!("{target} bytes under this name, but the source has {source}")
             }
             Self::Content => "different content under this name".to_owned(),
-            Self::Manifest => "a damaged or different manifest for it".to_owned(),
-            Self::MissingManifest => "no manifest for it".to_owned(),
+            Self::Manifest => "a damaged or different manifest for this snapshot".to_owned(),
+            Self::MissingManifest => "no manifest for this snapshot".to_owned(),
         };
         Error::new(
             ErrorKind::AlreadyExists,
             format!("copy {} to {}", snapshot.name, target.location()),
             format!(
-                "the target has {found}; `etcd-steward copy --replace` repairs that from an intact original"
+                "the target has {found}; `etcd-steward copy --replace` replaces the target's copy if the \
+                 original is intact"
             ),
         )
     }

@@ -47,8 +47,8 @@ fn nothing_to_copy(source: Side<'_>) -> Error {
     let is_base = |stored: &&StoredSnapshot| stored.name.kind == SnapshotKind::Full && stored.is_usable();
     let detail = match source.listing.snapshots.iter().rfind(is_base) {
         Some(full) => format!(
-            "the limits on the age and number of backups leave out even the newest full snapshot, {} of {}; \
-             raise them, or take a full snapshot",
+            "the limits on the age and number of backups leave out even the newest full snapshot, {} from \
+             {}; raise the limits, or take a full snapshot",
             full.name, full.name.created_on
         ),
         None if source.listing.is_empty() => "the source is empty; check its container and prefix".to_owned(),
@@ -93,7 +93,7 @@ fn check_not_excluded(target: Side<'_>, newest: &Chain<'_>) -> Result<()> {
         Some(copy) => Err(conflict(
             target,
             &copy.name,
-            "is excluded from restores there; remove its x-etcd-snapshot-exclude tag or metadata",
+            "is excluded from restores at the target; remove its x-etcd-snapshot-exclude tag or metadata",
         )),
         None => Ok(()),
     }
@@ -181,6 +181,6 @@ fn conflict(target: Side<'_>, name: &SnapshotName, cause: &str) -> Error {
     Error::new(
         ErrorKind::TargetConflict,
         format!("copy to {}", target.store.location()),
-        format!("{name} {cause}, or copy to an empty prefix"),
+        format!("snapshot {name} {cause}, or copy to an empty prefix"),
     )
 }

@@ -72,7 +72,8 @@ fn verify_stored(decoder: &ContentDecoder, mut stored: impl Read + Send) -> io::
         .and_then(|error| error.get_ref()?.downcast_ref::<Error>());
     if cause.is_none_or(|cause| cause.kind() != ErrorKind::EncryptionKeyMissing) {
         if decoder.encryption.is_on() && decoder.encrypted_with.is_none() {
-            warn!(%name, "no manifest says that the snapshot is encrypted, and a copy doesn't encrypt it");
+            warn!(%name, "the copy may be unencrypted: no manifest says that the snapshot is encrypted, and copying \
+                 doesn't encrypt it");
         }
         return verified;
     }

@@ -65,7 +65,8 @@ pub(super) async fn for_final(
             Ok(listing) if ends_with_final(&listing) => return Ok(listing),
             Ok(listing) if wait.on_timeout == OnTimeout::CopyAnyway && has_ended(source, &listing).await => {
                 info!(
-                    "a final snapshot was requested, and the source has gone silent: copying all that it has stored"
+                    "a final snapshot was requested, but the source has stopped storing snapshots: copying \
+                     the existing ones"
                 );
                 return Ok(listing);
             }
@@ -126,7 +127,7 @@ fn timed_out(source: &SnapshotStore, wait: &WaitForFinal, listing: Listing) -> R
         .filter(|last| is_superseded(&last.name, &listing))
         .map(|last| format!(" (the cluster has stored snapshots since {})", last.name));
     let detail = format!(
-        "there is none after {:?}{}; hibernate the Etcd or take a final snapshot, and copy again",
+        "none was stored within {:?}{}; hibernate the Etcd or take a final snapshot, and copy again",
         wait.timeout.unwrap_or_default(),
         outdated.unwrap_or_default()
     );

@@ -117,7 +117,8 @@ impl CredentialFields {
         if !is_set(&line) {
             warn!(
                 key = name,
-                "this key of the store's credentials looks like a placeholder, and is used as it is"
+                "the value of this key of the store's credentials looks like a placeholder, and is used as \
+                 it is"
             );
         }
         Ok(line)
@@ -130,7 +131,8 @@ impl CredentialFields {
         if password != clean {
             warn!(
                 key = name,
-                "this key of the store's credentials is used with its quotes or leading spaces"
+                "the value of this key of the store's credentials has quotes or leading spaces, which are \
+                 used as part of the value"
             );
         }
         Ok(password.to_owned())

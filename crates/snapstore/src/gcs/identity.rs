@@ -112,7 +112,7 @@ impl ExternalAccount {
                     .and_then(|token| token.as_str());
                 token.map(str::to_owned).ok_or_else(|| {
                     failed(format!(
-                        "{}: the field that subject_token_field_name names is missing",
+                        "{}: the token file lacks the field that subject_token_field_name specifies",
                         file.display()
                     ))
                 })

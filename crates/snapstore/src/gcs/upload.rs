@@ -67,7 +67,7 @@ impl UploadClient for Client {
         };
         let sent = session.send_all(content, commit).await;
         if let Err(error) = &sent {
-            warn!(%error, key = upload.key, "upload failed, ending its session");
+            warn!(%error, key = upload.key, "upload failed, canceling the upload session");
             // The store confirms it with a status that counts as an error. Other sessions expire after a
             // week.
             session
@@ -108,8 +108,8 @@ impl Client {
         let url =
             url.ok_or_else(|| upload.error(ErrorKind::BadResponse, "the store returned no upload session"))?;
         if !self.is_trusted(url) {
-            let detail = "the upload session is at another host, and the content and the token aren't sent to other \
-                 hosts";
+            let detail = "the store returned an upload session at another host, and Druid sends neither data nor the \
+                 token to other hosts";
             return Err(upload.error(ErrorKind::InvalidConfig, detail));
         }
         Ok(url.to_owned())
@@ -164,7 +164,7 @@ impl Session<'_> {
                     from = at;
                 }
                 SessionState::Incomplete(at) => {
-                    let detail = format!("the store has {at} bytes when {end} were sent");
+                    let detail = format!("the store has received {at} bytes, but {end} were sent");
                     return Err(self.upload.error(ErrorKind::Corrupt, detail));
                 }
                 complete @ SessionState::Complete(_) => return Ok(complete),
@@ -216,7 +216,7 @@ impl Session<'_> {
         };
         let deleted = self.client.send(request, &self.upload.action).await;
         let state = deleted.map_or("could not be deleted", |_| "was deleted");
-        let detail = format!("the stored content differs from what was sent; it {state}");
+        let detail = format!("the stored content differs from what was sent; the object {state}");
         Err(self.upload.error(ErrorKind::Corrupt, detail))
     }
 }

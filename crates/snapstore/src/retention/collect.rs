@@ -78,7 +78,7 @@ impl Deleter<'_> {
     /// After a failure, a later collection deletes the manifest as an orphan.
     async fn expire_manifest(&self, manifest: &Object) {
         if let Err(error) = self.expire(manifest).await {
-            debug!(key = manifest.key, %error, "not deleted");
+            debug!(key = manifest.key, %error, "failed to delete an object from the store");
         }
     }
 }
@@ -189,7 +189,7 @@ impl RetentionSummary {
             }
             Err(error) if error.kind() == ErrorKind::Locked => self.locked += 1,
             Err(error) => {
-                warn!(key = object.key, %error, "not deleted");
+                warn!(key = object.key, %error, "failed to delete an object from the store");
                 self.failed.push(DeletionFailure {
                     key: object.key.clone(),
                     name: name.cloned(),

@@ -45,15 +45,20 @@ impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NewestChain => "needed to restore the newest verified state, or newer than it",
-            Self::NoVerifiedChain => "no chain is verified to be restorable, so nothing is deleted",
+            Self::NoVerifiedChain => "no backup is verified to be restorable, so nothing is deleted",
             Self::RetentionOff => "retention is turned off",
             Self::EarlierHistory => {
                 "abandoned by a rewind or a restore; kept until there is a week of newer backups"
             }
             Self::OtherEtcd => "belongs to another Etcd, or to a cluster that this one hasn't replaced",
-            Self::UnknownCluster => "no manifest names its cluster, which may still use it",
-            Self::ReachesFurthest => "no scheduled full snapshot has taken its place yet",
-            Self::ExplainsFewerKeys => "shows that keys of an older full snapshot were deleted, not lost",
+            Self::UnknownCluster => {
+                "no manifest records which cluster stored it, and that cluster may still need it"
+            }
+            Self::ReachesFurthest => "not yet superseded by a scheduled full snapshot",
+            Self::ExplainsFewerKeys => {
+                "needed as evidence that the keys missing since an older full snapshot were deleted, not \
+                 lost"
+            }
             Self::CurrentHour => "full snapshot of the current hour",
             Self::LastOfHour => "last full snapshot of its hour, today",
             Self::LastOfDay => "last full snapshot of its day, in the last 7 days",
@@ -61,8 +66,10 @@ impl fmt::Display for Rule {
             Self::WithinLimit => "within the number of full snapshots to keep",
             Self::WithinDeltaRetention => "needed to restore any time within the retention window",
             Self::NeededByLater => "needed by a later delta that is kept",
-            Self::DeltasUnlisted => "kept until the deltas of its chain are listed",
-            Self::AfterUnknownFull => "may follow a full snapshot whose name is not understood",
+            Self::DeltasUnlisted => {
+                "kept for now: the delta snapshots that may depend on it haven't been listed yet"
+            }
+            Self::AfterUnknownFull => "may depend on a full snapshot with an unknown compression suffix",
             Self::UploadInProgress => "may belong to an upload in progress",
             Self::NotUnderstood => "not a known snapshot name",
             Self::NewerInSameHour => "there is a newer full snapshot of the same hour",
@@ -70,7 +77,7 @@ impl fmt::Display for Rule {
             Self::NewerInSameWeek => "there is a newer full snapshot of the same week",
             Self::OlderThanFiveWeeks => "full snapshot older than 5 weeks",
             Self::OverLimit => "beyond the number of full snapshots to keep",
-            Self::DeltaRetentionOver => "delta of an older chain, outside the retention window",
+            Self::DeltaRetentionOver => "delta of an older full snapshot, outside the retention window",
             Self::NoFullBefore => "delta without a full snapshot before it",
             Self::Unusable => "excluded or empty, and superseded",
             Self::Leftover => "left by an upload that never finished",

@@ -59,7 +59,8 @@ fn ambient(mut builder: AmazonS3Builder, environment: &Environment) -> Result<Am
         .any(|name| environment.get(name).is_some())
     {
         return Err(unavailable(
-            "AWS_PROFILE and AWS_SHARED_CREDENTIALS_FILE aren't supported: export the profile's keys as variables",
+            "AWS_PROFILE and AWS_SHARED_CREDENTIALS_FILE aren't supported: export the profile's keys as \
+             environment variables",
         ));
     }
     if has_agent(environment)? {
@@ -93,7 +94,8 @@ fn has_agent(environment: &Environment) -> Result<bool> {
     };
     if !is_protected(url) {
         return Err(invalid(
-            "AWS_CONTAINER_CREDENTIALS_FULL_URI must be https, loopback, or the agent of ECS or EKS",
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI must use https, a loopback address, or the address of the \
+             ECS or EKS credentials agent",
         ));
     }
     // Without the file, `object_store` would skip the agent and sign in with the node's role.

@@ -198,8 +198,8 @@ impl Settings {
             encryption: match encryption(fields) {
                 Ok(Encryption::None) => Encryption::None,
                 _ => Encryption::Impossible(
-                    "provider OSS doesn't support sseCustomerKey or sseKmsKeyID: let the bucket encrypt \
-                     instead",
+                    "provider OSS doesn't support sseCustomerKey or sseKmsKeyID: use the bucket's own \
+                     encryption instead",
                 ),
             },
             region: oss_region(&endpoint),

@@ -180,7 +180,13 @@ fn size(response: &HttpResponse, is_range: bool, action: &str) -> Result<u64> {
     } else {
         content_length(headers)
     };
-    size.ok_or_else(|| Error::new(ErrorKind::BadResponse, action, "the response has no length"))
+    size.ok_or_else(|| {
+        Error::new(
+            ErrorKind::BadResponse,
+            action,
+            "the response doesn't state the object's length",
+        )
+    })
 }
 
 fn body(response: HttpResponse, action: &str) -> ByteStream {

@@ -150,7 +150,7 @@ impl Identity {
             Error::new(
                 ErrorKind::InvalidConfig,
                 ACTION,
-                format!("the catalog has no object store in region {region}"),
+                format!("Keystone's service catalog has no object store in region {region}"),
             )
         })
     }

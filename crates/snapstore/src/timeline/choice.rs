@@ -54,14 +54,14 @@ pub enum Doubt {
     Unknown(String),
     #[error("the store has several timelines, and none has replaced the others")]
     Several,
-    #[error("revision {0} may be a different state in each timeline")]
+    #[error("revision {0} may refer to different data in each timeline")]
     Revision(i64),
     #[error(
         "etcd was restored at some moment between two snapshots, so it isn't known which timeline was \
          current at {0}"
     )]
     Time(Timestamp),
-    #[error("several timelines may have served at {0}")]
+    #[error("several timelines may have been in use at {0}")]
     Concurrent(Timestamp),
     #[error("timeline {0} has replaced the others, but has no full snapshot")]
     NoFull(String),
@@ -73,7 +73,7 @@ impl fmt::Display for Undecided {
         if self.choices.is_empty() {
             return Ok(());
         }
-        f.write_str(". Pick one with --timeline, or name one of its snapshots as the point")?;
+        f.write_str(". Pick a timeline with --timeline, or name one of its snapshots as the point")?;
         let choices: Vec<_> = self
             .choices
             .iter()

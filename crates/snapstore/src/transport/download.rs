@@ -54,7 +54,10 @@ pub(crate) fn check_size(object: &Object, size: u64, action: &str) -> Result<(),
     if size == object.size {
         return Ok(());
     }
-    let detail = format!("it was listed with {} bytes, the store has {size}", object.size);
+    let detail = format!(
+        "the object was listed with {} bytes, but the store now reports {size}",
+        object.size
+    );
     Err(Error::new(ErrorKind::Corrupt, action, detail))
 }
 

@@ -142,14 +142,15 @@ fn redirect(
     let to = host.map_or_else(String::new, |host| format!(" to {host}"));
     let cause = match (wrong_region(request, headers, document), request.region) {
         (Some(hint), _) => hint,
-        (None, _) if !to.is_empty() => "if that is your store, set it as the endpoint".to_owned(),
+        (None, _) if !to.is_empty() => "if that host is your store, set it as the endpoint".to_owned(),
         (None, Some(region)) => {
             format!("most often the region (now {region}) or the endpoint is wrong")
         }
         (None, None) => "most often the endpoint is wrong".to_owned(),
     };
     let hint = format!(
-        "the store redirects{to}, which isn't followed, so that credentials reach no other host: {cause}"
+        "the store redirects{to}, but Druid follows no redirects, to keep the credentials from other hosts: \
+         {cause}"
     );
     Some(Explanation::of(ErrorKind::InvalidConfig, hint))
 }

@@ -75,7 +75,7 @@ impl ReqwestService {
             }))
             .build();
         Ok(Self {
-            client: client.map_err(|e| invalid(format!("HTTP client: {e}")))?,
+            client: client.map_err(|e| invalid(format!("the HTTP client can't be created: {e}")))?,
             rate: options.rate,
         })
     }

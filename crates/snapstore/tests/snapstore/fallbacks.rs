@@ -187,7 +187,9 @@ async fn backups_whose_keys_begin_with_a_slash_are_no_empty_store() {
     config.prefix.insert(0, '/');
     let error = config.open_without_manifests().unwrap().list().await.unwrap_err();
     assert!(
-        error.to_string().contains(r#"move them from "/p/" to "p/""#),
+        error
+            .to_string()
+            .contains(r#"move the objects from "/p/" to "p/""#),
         "{error}"
     );
 }

@@ -62,7 +62,7 @@ async fn redirects_are_not_followed() {
                     "{provider} {status}: {text}"
                 );
                 assert!(
-                    text.contains("redirects to 127.0.0.1, which isn't followed"),
+                    text.contains("redirects to 127.0.0.1, but Druid follows no redirects"),
                     "{text}"
                 );
                 assert!(!text.contains("token=secret"), "{text}");

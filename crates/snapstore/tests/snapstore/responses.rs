@@ -264,7 +264,7 @@ async fn objects_must_have_the_listed_size() {
                     .map(drop)
                     .unwrap_err();
                 assert_eq!(error.kind(), ErrorKind::Corrupt, "{provider}, {range:?}: {error}");
-                let expected = format!("listed with {listed} bytes, the store has 100");
+                let expected = format!("listed with {listed} bytes, but the store now reports 100");
                 assert!(error.to_string().contains(&expected), "{error}");
                 let read = store.get(&object(100), range.clone()).await.unwrap();
                 let read: Vec<Bytes> = read.try_collect().await.unwrap();

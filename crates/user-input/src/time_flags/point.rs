@@ -30,7 +30,7 @@ pub enum InvalidPoint {
     Malformed,
     #[error("a revision must be a number of at least 1")]
     Revision,
-    #[error("this may be a revision or Unix seconds: write rev:{0} or @{0}")]
+    #[error("this number may be a revision or a Unix time: write rev:{0} for a revision, or @{0} for a time")]
     Ambiguous(i64),
     #[error(transparent)]
     Time(InvalidTime),

@@ -147,7 +147,7 @@ impl LogPrinter {
                 .line(format_args!("{:24}  {:>10}  {heading}", "TIME", "REVISION"))?;
         }
         let time = time.map_or_else(|| "-".to_owned(), |time| format!("{time:.3}"));
-        let late = not_before.map(|time| format!(" (received late, made after {time:.0})"));
+        let late = not_before.map(|time| format!(" (received late; the change was made after {time:.0})"));
         let late = late.unwrap_or_default();
         self.out
             .line(format_args!("{time:24}  {revision:>10}  {rest}{late}"))

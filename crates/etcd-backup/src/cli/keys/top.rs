@@ -126,8 +126,8 @@ async fn read(args: &Args) -> Result<Reading, CliError> {
             let mut caveats = caveats(&backups, point, &plan, usages.revision);
             if usages.pages.is_none() && !plan.deltas.is_empty() {
                 caveats.push(format!(
-                    "the history shown includes that of {full} and all later changes: etcd may have \
-                     compacted some of it since"
+                    "the history shown includes the history in snapshot {full} and all later changes: etcd \
+                     may have compacted some of it since"
                 ));
             }
             let begin = plan.full.metadata().and_then(|metadata| metadata.state_time);
@@ -160,7 +160,7 @@ async fn usages(
 /// The writes of the sample are the newest records in the snapshot that follows it.
 async fn of_etcd(endpoint: &Endpoint, sample: Duration, query: &Query) -> Result<Reading, CliError> {
     let mut client = endpoint.connect().await?;
-    let status = call("read the status", CALL_TIMEOUT, client.status()).await?;
+    let status = call("read etcd's status", CALL_TIMEOUT, client.status()).await?;
     let (before, begin) = (
         status.header().map_or(0, etcd_client::ResponseHeader::revision),
         Instant::now(),

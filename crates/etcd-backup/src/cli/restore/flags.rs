@@ -245,9 +245,9 @@ pub(super) struct RestoredCluster {
 fn parse_members(text: &str) -> Result<Vec<(String, Vec<String>)>, CliError> {
     let mut members: Vec<(String, Vec<String>)> = Vec::new();
     for pair in text.split(',') {
-        let (name, url) = pair
-            .split_once('=')
-            .ok_or_else(|| CliError::Usage(format!("--initial-cluster: {pair:?} is not NAME=URL")))?;
+        let (name, url) = pair.split_once('=').ok_or_else(|| {
+            CliError::Usage(format!("--initial-cluster: {pair:?} must have the form NAME=URL"))
+        })?;
         match members.iter_mut().find(|(member, _)| member == name) {
             Some((_, urls)) => urls.push(url.to_owned()),
             None => members.push((name.to_owned(), vec![url.to_owned()])),

@@ -40,7 +40,8 @@ impl WalDir {
     /// Moves the logs of the restored data directories here. Blocks.
     pub(super) fn take_logs(&self, logs: &[Log]) -> Result<(), CliError> {
         let action = format!(
-            "the data is restored, but its write-ahead log must still be moved from {DEFAULT_WAL_DIR} to {}",
+            "move the write-ahead log from {DEFAULT_WAL_DIR} to {} (the data is restored, but the log must \
+             still be moved)",
             self.0.display()
         );
         self.move_logs(logs).map_err(CliError::io(action))
@@ -119,7 +120,7 @@ fn copy_verified(source: &Path, target: &Path) -> io::Result<()> {
         io::copy(&mut File::open(&original)?, &mut file)?;
         file.sync_all()?;
         if fs::read(&copy)? != fs::read(&original)? {
-            return Err(io::Error::other("the copy differs from the original"));
+            return Err(io::Error::other("the copy of the log differs from the original"));
         }
     }
     sync_folder(&File::open(target)?)
