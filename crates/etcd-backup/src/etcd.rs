@@ -37,6 +37,13 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 const AUTHENTICATION_OFF: &str = "authentication is not enabled";
 const LOGIN_HINT: &str = " (authentication is on: an Etcd needs spec.etcd.authentication, or a valid password in spec.etcd.authSecretRef)";
 
+/// Names of the calls that etcd doesn't answer during an election.
+pub mod quorum_call {
+    pub const CHECK_QUORUM: &str = "confirm that the cluster has a quorum";
+    pub const LIST_ALARMS: &str = "list alarms";
+    pub const MOVE_LEADER: &str = "move the leadership";
+}
+
 /// Why a call to etcd failed.
 #[derive(Debug, thiserror::Error)]
 pub enum EtcdError {
@@ -113,13 +120,12 @@ impl EtcdError {
             "request timed out",
         ];
         // etcd gives up a handover that takes longer than an election timeout, and then doesn't answer.
-        let needs_quorum = |call: &str| {
-            matches!(
-                call,
-                "confirm that the cluster has a quorum" | "list alarms" | "move the leadership"
-            )
-        };
-        matches!(self, Self::Timeout { call, .. } if needs_quorum(call))
+        let needs_quorum = [
+            quorum_call::CHECK_QUORUM,
+            quorum_call::LIST_ALARMS,
+            quorum_call::MOVE_LEADER,
+        ];
+        matches!(self, Self::Timeout { call, .. } if needs_quorum.contains(call))
             || messages.iter().any(|message| self.message().contains(message))
     }
 

@@ -18,7 +18,9 @@ use api::{
     steward::{ClusterMember, auth, certificates_hash, tls},
     v1alpha1::Alarm,
 };
-pub use etcd_backup::etcd::{CALL_TIMEOUT, EtcdError, call, call_on_keys, connect, get, options};
+pub use etcd_backup::etcd::{
+    CALL_TIMEOUT, EtcdError, call, call_on_keys, connect, get, options, quorum_call,
+};
 use etcd_backup::{etcd::Tls, restore::Credentials};
 use etcd_client::{Client, GetOptions, GetResponse, Member, MemberListResponse, StatusResponse};
 use tokio::{
@@ -227,7 +229,7 @@ pub async fn list_members(
     consistency: Consistency,
 ) -> Result<MemberListResponse, EtcdError> {
     if consistency == Consistency::Quorum {
-        let read = linearizable_read("confirm that the cluster has a quorum", client).await;
+        let read = linearizable_read(quorum_call::CHECK_QUORUM, client).await;
         if let Err(error) = read
             && !error.is_refusal_with_quorum()
         {

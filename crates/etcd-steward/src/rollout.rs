@@ -50,7 +50,7 @@ use self::{
     revocation::Due,
 };
 use crate::{
-    etcd::{CALL_TIMEOUT, Consistency, call, hex_id, list_members},
+    etcd::{CALL_TIMEOUT, Consistency, call, hex_id, list_members, quorum_call},
     etcd_config::{
         self, ConfigHash,
         peer_scheme::{check_peer_scheme, set_peer_scheme},
@@ -339,7 +339,7 @@ impl Rollout {
             "handing over the leadership before the restart"
         );
         let moving = client.move_leader(successor.id);
-        call("move the leadership", CALL_TIMEOUT, moving).await?;
+        call(quorum_call::MOVE_LEADER, CALL_TIMEOUT, moving).await?;
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use super::{Maintenance, MaintenanceError, Selection, Threshold, full_databases::has_space};
 use crate::{
-    etcd::{CALL_TIMEOUT, EtcdError, call, hex_id},
+    etcd::{CALL_TIMEOUT, EtcdError, call, hex_id, quorum_call},
     member::view::ConnectedMember,
     operations::ProgressReporter,
 };
@@ -32,7 +32,7 @@ pub(super) struct Alarms {
 impl Alarms {
     pub(super) async fn list(mut client: Client) -> Result<Self, EtcdError> {
         let listing = client.alarm(AlarmAction::Get, AlarmType::None, None);
-        let response = call("list alarms", CALL_TIMEOUT, listing).await?;
+        let response = call(quorum_call::LIST_ALARMS, CALL_TIMEOUT, listing).await?;
         let members = |alarm: AlarmType| {
             let raised = response.alarms().iter();
             let raised = raised.filter(|raised| raised.alarm() == alarm);

@@ -5,7 +5,7 @@ use tracing::info;
 
 use super::{Maintenance, MaintenanceError};
 use crate::{
-    etcd::{CALL_TIMEOUT, Consistency, call, hex_id, list_members},
+    etcd::{CALL_TIMEOUT, Consistency, call, hex_id, list_members, quorum_call},
     member::view::successor,
 };
 
@@ -55,7 +55,7 @@ impl Maintenance {
         let successor = successor(accepted).ok_or_else(|| MaintenanceError::NoSuccessor(name(own)))?;
         info!(to = successor.name, "moving the leadership");
         let moving = local.move_leader(successor.id);
-        call("move the leadership", CALL_TIMEOUT, moving).await?;
+        call(quorum_call::MOVE_LEADER, CALL_TIMEOUT, moving).await?;
         Ok(LeadershipTransfer {
             leader: successor.name.clone(),
             moved: true,

@@ -9,7 +9,7 @@ use tracing::info;
 
 use super::{Maintenance, MaintenanceError};
 use crate::{
-    etcd::{CALL_TIMEOUT, Consistency, EtcdError, alarms, call, hex_id, list_members},
+    etcd::{CALL_TIMEOUT, Consistency, EtcdError, alarms, call, hex_id, list_members, quorum_call},
     member::view::{ConnectedMember, MemberView, NotServing, QueriedMember, cluster_of},
 };
 
@@ -113,7 +113,7 @@ impl ConnectedMember {
         info!(from = self.name, to = hex_id(successor), "moving the leadership");
         let mut client = self.client.clone();
         let moving = client.move_leader(successor);
-        let moved = call("move the leadership", CALL_TIMEOUT, moving).await;
+        let moved = call(quorum_call::MOVE_LEADER, CALL_TIMEOUT, moving).await;
         moved.map(|_| ()).map_err(|source| self.error(source))
     }
 }
