@@ -23,13 +23,14 @@ pub const ALL_KEYS: [(&str, &[Key]); 4] = [
 ];
 
 keys! {
-    /// Always `etcd-druid`. It is part of the StatefulSet's selector, and limits what the controllers cache.
+    /// Always `etcd-druid`. The label is part of the StatefulSet's selector, and the controllers use it to limit
+    /// which objects they cache.
     MANAGED_BY = "app.kubernetes.io/managed-by",
         on "each child", by [Controllers], for [Controllers, Druidctl, Kubernetes];
-    /// The name of the Etcd or copy task that the object belongs to. It is part of the StatefulSet's selector.
+    /// The name of the Etcd or copy task that the object belongs to. The label is part of the StatefulSet's selector.
     PART_OF = "app.kubernetes.io/part-of",
         on "each child", by [Controllers], for [Controllers, Druidctl, Kubernetes];
-    /// The object's own name. A name that is too long for a label ends in a hash.
+    /// The object's own name. A name that is too long for a label is shortened, and ends in a hash.
     NAME = "app.kubernetes.io/name",
         on "each child", by [Controllers], for [User];
     /// What the object is for, such as `etcd-client-service`.
@@ -38,19 +39,23 @@ keys! {
     /// The name of the Etcd that the member belongs to.
     OWNED_BY = "gardener.cloud/owned-by",
         on "EtcdMember", by [EtcdController], for [Controllers, Druidctl];
-    /// The installation of Druid that manages the object. Empty: the one without a class.
+    /// Selects the installation of Druid that manages the object: the one with the same `scope.class`. Without the
+    /// label, the installation without a class manages the object.
     CLASS = "druid.gardener.cloud/class",
         on "Etcd, tasks", by [User, EtcdController, OpstaskController], for [Controllers, Chart];
-    /// The operator that is to run the cluster: `druid` or `etcd-druid`.
+    /// The operator that should manage the cluster: `druid` or `etcd-druid`.
     OPERATOR_LABEL = "druid.gardener.cloud/operator",
         on "Etcd", by [User, Druidctl, EtcdController], for [Controllers];
-    /// With `true`, the Etcd takes an update of Druid first, at once if it has no maintenance window. The others wait for it.
+    /// With `true`, this Etcd gets an update of Druid before the other Etcds, which wait for it. If the Etcd has no
+    /// maintenance window, it is updated at once.
     UPDATE_FIRST = "druid.gardener.cloud/update-first",
         on "Etcd", by [User], for [EtcdController];
-    /// With `true`, the policy of `install.yaml` refuses to delete the object, because Etcds would go with it.
+    /// With `true`, the admission policy in `install.yaml` refuses to delete the object, because Etcds would be
+    /// deleted with it.
     KEEP = "druid.gardener.cloud/keep",
         on "CRDs, Druid's namespace", by [Chart], for [Chart];
-    /// The members stop, or have stopped. No pod has this label, so a Service that selects it leads clients to no member.
+    /// Set while the members are stopping or hibernated. No pod has this label, so a Service that selects it has no
+    /// endpoints.
     HIBERNATED = "druid.gardener.cloud/hibernated",
         on "selector of the client Service; under Gardener, the Service", by [EtcdController], for [EtcdController, Kubernetes];
 }
@@ -90,10 +95,11 @@ pub mod finalizer {
     use super::key::keys;
 
     keys! {
-        /// Holds an object until its children are cleaned up, and a Secret while an Etcd refers to it.
+        /// Delays the deletion of an Etcd or task until its children are cleaned up, and the deletion of a Secret
+        /// while an Etcd refers to that Secret.
         DRUID = "druid.gardener.cloud/etcd-druid",
             on "Etcd, EtcdCopyBackupsTask, Secret", by [EtcdController, OpstaskController], for [Kubernetes];
-        /// Holds a task until its work has stopped.
+        /// Delays the deletion of a task until the task's work has stopped.
         OPS_TASK = "druid.gardener.cloud/etcd-ops-task",
             on "EtcdOpsTask", by [OpstaskController], for [Kubernetes];
     }
@@ -103,7 +109,7 @@ pub mod readiness_gate {
     use super::key::keys;
 
     keys! {
-        /// Nothing fulfills this gate, so Services and disruption budgets ignore the pod.
+        /// This gate is never fulfilled, so Services and disruption budgets ignore the pod.
         NEVER_READY = "druid.gardener.cloud/never-ready",
             on "toolbox pod", by [Druidctl], for [Kubernetes];
     }
