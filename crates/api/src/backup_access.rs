@@ -56,7 +56,7 @@ pub enum Mismatch {
         "the store's Secret names a different endpoint or account than the one that contains the newest backups"
     )]
     OtherAddress,
-    #[error("Secret {0}, which the store names, is missing or empty")]
+    #[error("Secret {0}, which the backup store refers to, is missing or empty")]
     SecretMissing(String),
     #[error("the etcd-controller hasn't read the Secrets with the keys of the backups yet")]
     KeysUnknown,

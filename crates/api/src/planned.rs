@@ -88,7 +88,7 @@ impl PlannedChange {
             Self::Deleting => "the Etcd is being deleted",
             Self::TakingOver => "Druid's pods are replacing those of etcd-druid",
             Self::HandingBack => "the cluster is being handed back to etcd-druid",
-            Self::Hibernating => "the members are stopping, and keep their data",
+            Self::Hibernating => "the members are stopping for hibernation, and keep their data",
             Self::Starting => "the cluster is forming or waking up",
             Self::Scaling => "members are joining or leaving, one at a time",
             Self::Updating => "the members are being updated, one at a time",

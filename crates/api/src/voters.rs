@@ -79,7 +79,7 @@ pub fn reason_to_refuse_new_cluster<'a>(
 ) -> Option<String> {
     if etcd.spec.etcd.bootstrap_with_existing_cluster.is_some() {
         return Some(
-            "members of the existing cluster may still serve: stop them for good, and remove \
+            "members of the existing cluster may still serve: stop them permanently, and remove \
              spec.etcd.bootstrapWithExistingCluster"
                 .to_owned(),
         );

@@ -32,12 +32,15 @@ impl CauseType {
     /// What helps a pod that fits on no node. `None` for all other causes.
     pub fn remedy_for_scheduling(&self) -> Option<&'static str> {
         match self {
-            Self::NoRoom => {
-                Some("lower the resources in the spec, or make room on a node that can mount its volume")
+            Self::NoRoom => Some(
+                "lower the resource requests in the spec, or make room on a node that can mount the pod's \
+                 volume",
+            ),
+            Self::NoNodeAllowed => {
+                Some("correct spec.schedulingConstraints, or add a node that satisfies them")
             }
-            Self::NoNodeAllowed => Some("correct schedulingConstraints, or provide a node that they allow"),
             Self::NoNodeForVolume => {
-                Some("provide a node that can mount its volume, and that schedulingConstraints allow")
+                Some("add a node that can mount the pod's volume and satisfies spec.schedulingConstraints")
             }
             _ => None,
         }

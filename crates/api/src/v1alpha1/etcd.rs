@@ -111,32 +111,32 @@ const POD_ADDRESS_VALIDITY: SignedDuration = SignedDuration::from_secs(90);
         name = "Members",
         type_ = "string",
         json_path = ".status.membersReady",
-        description = "members that serve, of those wanted"
+        description = "serving members / desired members"
     ),
     printcolumn(
         name = "Backup",
         type_ = "date",
         json_path = ".status.lastBackupTime",
-        description = "age of the newest point that backups cover"
+        description = "age of the newest state that the backups can restore"
     ),
     printcolumn(
         name = "Version",
         type_ = "string",
         json_path = ".status.version",
-        description = "lowest version of etcd that runs"
+        description = "lowest etcd version among the members"
     ),
     printcolumn(
         name = "Reason",
         type_ = "string",
         json_path = ".status.reason",
-        description = "what needs attention most"
+        description = "reason of the most urgent problem"
     ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(
         name = "Replicas",
         type_ = "integer",
         json_path = ".spec.replicas",
-        description = "members wanted",
+        description = "desired number of members",
         priority = 1
     ),
     printcolumn(
@@ -167,7 +167,7 @@ const POD_ADDRESS_VALIDITY: SignedDuration = SignedDuration::from_secs(90);
         name = "Target Version",
         type_ = "string",
         json_path = ".status.targetVersion",
-        description = "version of etcd that the members change to",
+        description = "etcd version that the members are changing to",
         priority = 1
     ),
     printcolumn(

@@ -31,5 +31,5 @@ fn at_most_one() -> Rule {
 
 fn one_timeline() -> Rule {
     Rule::new("!has(self.snapshot) || !has(self.timeline)")
-        .message("a snapshot has only one timeline: remove timeline")
+        .message("timeline can't be combined with snapshot: remove timeline")
 }

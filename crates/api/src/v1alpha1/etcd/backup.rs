@@ -123,7 +123,7 @@ pub struct ScratchVolumeSpec {
     /// Size of the volume. A member needs room for a compressed full snapshot and 512Mi, a compaction for the
     /// uncompressed database with its deltas. Default: 16Gi.
     #[schemars(schema_with = "quantity")]
-    #[x_kube(validation = rules::at_least("16Mi", "a full snapshot has to fit"))]
+    #[x_kube(validation = rules::at_least("16Mi", "a full snapshot must fit on the volume"))]
     #[serde(default)]
     pub storage_capacity: Option<Quantity>,
     /// Storage class of the volume. Default: the cluster's.

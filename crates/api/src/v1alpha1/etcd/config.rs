@@ -118,7 +118,7 @@ pub struct EtcdConfig {
     pub additional_advertise_peer_urls: Vec<AdditionalAdvertisePeerUrls>,
     /// How often a member renews its Lease. The Lease is valid for four times as long, but at most for an hour or 1.25
     /// periods, whichever is longer. A member that dies counts as dead only when its Lease expires. Default: 10s.
-    #[x_kube(validation = rules::at_least_a_second("each heartbeat is a write to the API server"))]
+    #[x_kube(validation = rules::at_least_a_second("more frequent heartbeats would overload the API server"))]
     pub heartbeat_duration: Option<GoDuration>,
     /// Type, labels, annotations and routing of the client Service.
     pub client_service: Option<ClientServiceConfig>,

@@ -47,8 +47,8 @@ pub(super) fn port_changes_in_hibernation(field: &str, default: u16) -> Rule {
     ))
     .field_path(format!(".spec.{field}"))
     .message(
-        "can't be changed while members run: set replicas to 0, change the port when all pods are gone, and set \
-         replicas back",
+        "can't be changed while members run: set replicas to 0, change the port when all pods are gone, and then \
+         scale up again",
     )
 }
 

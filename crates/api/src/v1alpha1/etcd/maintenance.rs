@@ -23,7 +23,7 @@ pub struct MaintenanceSpec {
     /// If the volume of a member is lost for so long, its PersistentVolumeClaim is deleted, and the member gets a new
     /// volume, while the other members have a quorum. A volume counts as lost if it doesn't exist any more, or if no node
     /// exists that can mount it. Default: never.
-    #[x_kube(validation = rules::at_least_a_second("remove the field if lost volumes must stay"))]
+    #[x_kube(validation = rules::at_least_a_second("to never replace lost volumes, remove the field"))]
     pub replace_lost_volumes_after: Option<GoDuration>,
 }
 

@@ -36,7 +36,10 @@ fn has_provider() -> Rule {
 fn file_has_one_state() -> Rule {
     Rule::new("!has(self.file) || (!has(self.point) && !has(self.signing))")
         .field_path(".file")
-        .message("a snapshot file has only one state, and no signature: remove point and signing")
+        .message(
+            "can't be combined with point or signing, since a snapshot file has only one state, and no signature: \
+             remove point and signing",
+        )
 }
 
 fn is_below_prefix() -> Rule {

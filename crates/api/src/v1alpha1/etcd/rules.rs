@@ -87,8 +87,8 @@ impl UrlList {
         Rule::new(with_member_prefix(&all))
             .field_path(self.path(".spec.etcd"))
             .message(Message::Message(format!(
-                "{name} must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there \
-                 is one"
+                "{name} must name a member of this Etcd: <etcd name>-<ordinal>, preceded by <memberNamePrefix>- \
+                 if that is set"
             )))
     }
 
@@ -128,7 +128,7 @@ pub(super) fn mounts_have_volumes(container: &str) -> Rule {
          || self.{container}.volumeMounts.all(m, has(self.volumes) && self.volumes.exists(v, v.name == m.name))"
     ))
     .field_path(format!(".{container}.volumeMounts"))
-    .message("each name must be that of a volume in spec.volumes: add the volume, or remove the mount")
+    .message("each mount must name a volume in spec.volumes: add the volume, or remove the mount")
 }
 
 pub(super) fn external_members_are_the_replicas() -> Rule {
@@ -154,14 +154,17 @@ pub(super) fn existing_members_have_other_names() -> Rule {
 pub(super) fn data_has_one_origin() -> Rule {
     Rule::new("!has(self.restoreFrom) || !has(self.etcd.bootstrapWithExistingCluster)")
         .field_path(".restoreFrom")
-        .message("members that join a cluster get its data: remove restoreFrom or etcd.bootstrapWithExistingCluster")
+        .message(
+            "can't be combined with etcd.bootstrapWithExistingCluster, since members that join a cluster get its \
+             data: remove one of them",
+        )
 }
 
 /// Members don't search the second store for backups.
 pub(super) fn empty_start_has_no_secondary() -> Rule {
     Rule::new("!has(self.secondary) || !has(self.startEmptyIfDataLost) || !self.startEmptyIfDataLost")
         .field_path(".startEmptyIfDataLost")
-        .message("can't be combined with secondary, which may still have backups: remove one of them")
+        .message("can't be combined with secondary, since that store may still contain backups: remove one of them")
 }
 
 /// All ports are in one pod. The inner list serves as a variable.
@@ -249,7 +252,7 @@ pub(super) fn retention_of_revisions() -> Rule {
          || !has(self.autoCompactionRetention) || self.autoCompactionRetention.matches('^[0-9]+$')",
     )
     .field_path(".autoCompactionRetention")
-    .message("must be a number of revisions, like 10000, with autoCompactionMode revision")
+    .message("must be a number of revisions, like 10000, if autoCompactionMode is revision")
 }
 
 pub(super) fn retention_of_time() -> Rule {
@@ -260,7 +263,7 @@ pub(super) fn retention_of_time() -> Rule {
     )
     .field_path(".autoCompactionRetention")
     .message(
-        "must be a duration like 30m, or a number of hours, with autoCompactionMode periodic (the default)",
+        "must be a duration like 30m, or a number of hours, if autoCompactionMode is periodic (the default)",
     )
 }
 
@@ -320,7 +323,9 @@ pub(super) fn certificates_have_one_source() -> Rule {
 pub(super) fn additional_names_are_issued() -> Rule {
     Rule::new("!has(self.additionalNames) || has(self.managed) || has(self.issuerRef)")
         .field_path(".additionalNames")
-        .message("needs managed or issuerRef: put the names into your own certificate instead")
+        .message(
+            "can only be set with managed or issuerRef: otherwise, put the names into your own certificate",
+        )
 }
 
 pub(super) fn steward_has_a_client_certificate() -> Rule {
@@ -402,7 +407,7 @@ pub(super) fn collection_slower_than_deltas() -> Rule {
         is_duration("period")
     ))
     .field_path(".garbageCollectionPeriod")
-    .message("must be longer than deltaSnapshotPeriod: raise this field or lower that one")
+    .message("must be longer than deltaSnapshotPeriod: raise this field, or lower deltaSnapshotPeriod")
 }
 
 pub(super) fn secondary_copies_a_store() -> Rule {
@@ -449,6 +454,6 @@ pub(super) fn some_backups_are_kept() -> Rule {
     )
     .field_path(".maxBackupsLimitBasedGC")
     .message(
-        "must be at least 1 with garbageCollectionPolicy LimitBased (the default): no backup would be left",
+        "must be at least 1 with garbageCollectionPolicy LimitBased (the default), or no backup would be left",
     )
 }

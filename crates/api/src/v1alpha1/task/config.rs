@@ -59,7 +59,7 @@ pub enum Task<'a> {
 
 /// The config doesn't have exactly one operation that this version supports.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("spec.config must have exactly one operation that this version knows, found {found}")]
+#[error("spec.config must have exactly one operation that this version of Druid supports, found {found}")]
 pub struct AmbiguousTask {
     /// How many operations are set that this version supports.
     pub found: usize,
@@ -265,7 +265,7 @@ pub struct MaintenanceType {
 #[x_kube(
     validation = Rule::new("!has(self.survivor) || (has(self.source) && self.source == 'Survivor')")
         .field_path(".survivor")
-        .message("a survivor is chosen only with source Survivor: set the source, or remove the survivor"),
+        .message("can only be set if source is Survivor: set source to Survivor, or remove survivor"),
     validation = Rule::new("!has(self.minRevision) || has(self.source)")
         .field_path(".minRevision")
         .message("minRevision needs a source: set source to Backup or Survivor")

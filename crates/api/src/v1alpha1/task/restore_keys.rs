@@ -18,13 +18,13 @@ use crate::{
 #[derive(Clone, Debug, Default, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("[has(self.prefix), has(self.key), has(self.objects)].exists_one(set, set)")
-    .message("set one of prefix, key and objects"))]
+    .message("set exactly one of prefix, key and objects"))]
 #[x_kube(validation = Rule::new("has(self.objects) || has(self.at) && (has(self.at.snapshot) || has(self.at.revision) || has(self.at.time))")
     .field_path(".at")
     .message("choose the state to restore the keys from: set snapshot, revision or time"))]
 #[x_kube(validation = Rule::new("!has(self.objects) || !has(self.exact) || !self.exact")
     .field_path(".exact")
-    .message("exact is only for a prefix or a key"))]
+    .message("exact can only be used with prefix or key, not with objects"))]
 pub struct RestoreKeysConfig {
     /// What the keys begin with. Write a backslash as `\\`, and any byte as `\xNN`.
     #[schemars(length(max = 4096))]
