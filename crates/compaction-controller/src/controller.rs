@@ -63,7 +63,7 @@ pub enum CompactionError {
     #[error(transparent)]
     Steward(#[from] StewardError),
     /// The backup owner failed to take a full snapshot.
-    #[error("take a full snapshot: {0}")]
+    #[error("failed to take a full snapshot: {0}")]
     FullSnapshot(String),
 }
 

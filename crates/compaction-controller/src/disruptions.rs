@@ -27,7 +27,7 @@ pub async fn watch(apis: Vec<Api<Pod>>, runner: &JobRunner) {
         match pod {
             Ok(pod) if is_disrupted(&pod) => runner.remember(pod),
             Ok(_) => {}
-            Err(error) => warn!(%error, "watch of the Jobs' pods failed, retrying"),
+            Err(error) => warn!(%error, "the watch of the Jobs' pods failed, retrying"),
         }
     }
 }

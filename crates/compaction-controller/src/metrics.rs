@@ -53,32 +53,32 @@ impl CompactionMetrics {
             recent_snapshots: RecentLabels::default(),
             jobs: registry.add(
                 "etcddruid_compaction_jobs",
-                "Jobs that have ended",
+                "Number of compaction Jobs that have finished, successfully or not",
                 Family::default(),
             ),
             job_durations: registry.add(
                 "etcddruid_compaction_job_duration_seconds",
-                "From the start of a Job to its end",
+                "Duration of compaction Jobs",
                 Family::new_with_constructor(|| Histogram::new(JOB_BUCKETS)),
             ),
             full_snapshots: registry.add(
                 "etcddruid_compaction_full_snapshot_triggered",
-                "Full snapshots in place of a compaction",
+                "Number of full snapshots that were requested instead of a compaction Job",
                 Family::default(),
             ),
             running_jobs: registry.add(
                 "etcddruid_compaction_jobs_current",
-                "1 while a Job runs",
+                "1 while a compaction Job is running for the Etcd, otherwise 0",
                 Family::default(),
             ),
             delta_bytes: registry.add(
                 "etcddruid_compaction_accumulated_delta_size_bytes",
-                "Size of the deltas since the newest full snapshot, before compression",
+                "Total size of the delta snapshots since the newest full snapshot, before compression",
                 Family::default(),
             ),
             delta_events: registry.add(
                 "etcddruid_compaction_num_delta_events",
-                "Revisions in deltas since the newest full snapshot",
+                "Number of revisions in the delta snapshots since the newest full snapshot",
                 Family::default(),
             ),
         }

@@ -29,7 +29,8 @@ const ACTION: &str = "Compaction";
 pub async fn job_created(context: &Context, etcd: &Etcd, attempt: u32, backlog: Backlog) {
     info!(attempt, events = backlog.events, "compaction has started");
     let note = format!(
-        "the delta snapshots have reached a compaction threshold (revisions: {}): Job {} compacts them",
+        "the delta snapshots have reached a compaction threshold (revisions: {}): Job {} is compacting them into \
+         a full snapshot",
         backlog.events,
         names::compaction_job(&etcd.name_any())
     );
@@ -133,7 +134,8 @@ pub async fn full_snapshot_taken(context: &Context, etcd: &Etcd, snapshot: &str)
 }
 
 pub async fn full_snapshot_failed(context: &Context, etcd: &Etcd, error: &str) -> Result<(), ApplyError> {
-    let message = format!("a full snapshot in place of a compaction failed: {error}; it will be tried again");
+    let message =
+        format!("failed to take a full snapshot in place of a compaction: {error}; it will be tried again");
     let reason = condition::FULL_SNAPSHOT_FAILED;
     write_condition(context, etcd, ConditionStatus::False, reason, &message).await
 }

@@ -236,7 +236,8 @@ fn secondary(
     Some(mismatch.unwrap_or_else(|| match (reported.record, copy) {
         (Some(_), None) => {
             let message =
-                "the members haven't copied the newest backups to the second store: wake the Etcd up";
+                "the members haven't copied the newest backups to the second store: wake the Etcd up by raising \
+                 spec.replicas, so that they can finish the copy";
             Condition::new(SECONDARY_BACKUP_READY, False, backup_ready::OVERDUE, message)
         }
         (_, Some(_)) if reported.is_final() => hibernated(SECONDARY_BACKUP_READY, up_to_date.clone()),
@@ -247,14 +248,18 @@ fn secondary(
 fn mismatched(type_: &str, mismatch: &Mismatch, hibernates: bool) -> Condition {
     let (status, advice) = match mismatch {
         Mismatch::KeysUnknown => (Unknown, "If this persists, see the etcd-controller's log"),
-        Mismatch::SecretMissing(_) => (False, "Keep the volumes, and create the Secret again"),
+        Mismatch::SecretMissing(_) => (
+            False,
+            "Don't delete the members' volumes, and create the Secret again",
+        ),
         _ if hibernates => (
             False,
-            "Keep the volumes, and revert the change or wake the Etcd up",
+            "Don't delete the members' volumes. Revert the change, or wake the Etcd up so that it stores new \
+             backups",
         ),
         _ => (
             False,
-            "The members store new backups when the change has reached their pods",
+            "The members will store new backups once their pods use the changed settings",
         ),
     };
     Condition::new(type_, status, mismatch.reason(), format!("{mismatch}. {advice}"))
@@ -267,8 +272,8 @@ fn hibernated(type_: &str, up_to_date: ConditionStatus) -> Condition {
              keys haven't changed"
         }
         _ => {
-            "the Etcd is scaled to zero, and it isn't certain that the backups contain its last writes: \
-             keep the volumes"
+            "the Etcd is scaled to zero, and it isn't certain that the backups contain its last writes: don't \
+             delete the members' volumes"
         }
     };
     Condition::new(type_, up_to_date, shared::NOT_CHECKED, message)
@@ -282,8 +287,8 @@ fn not_encrypted(spec: &EtcdSpec, members: &[AssessedMember<'_>]) -> Option<Cond
     let pod = owner.observed.pod.as_ref()?.spec.as_ref()?;
     (!has_encryption_keys(pod)).then(|| {
         let message = format!(
-            "spec.backup.encryption hasn't reached {}, which stores unencrypted snapshots, or none, until \
-             its pod is replaced",
+            "the pod of member {} doesn't use spec.backup.encryption yet: until that pod is replaced, the member \
+             stores unencrypted snapshots, or none",
             owner.observed.name
         );
         Condition::new(backup_ready::TYPE, False, backup_ready::NOT_ENCRYPTED, message)

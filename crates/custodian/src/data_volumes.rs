@@ -138,8 +138,9 @@ fn outgrown(member: &AssessedMember<'_>, etcd: &Etcd) -> Option<String> {
     let grown = |bytes: u64| bytes.saturating_add(bytes / 4).min(limit);
     (grown(database).saturating_add(grown(in_use)) > capacity - EtcdSpec::LOG_SIZE).then(|| {
         format!(
-            "its database is outgrowing the volume of {}, on which a defragmentation or a restore writes a second copy: \
-             raise spec.storageCapacity to as much as {}, or delete keys and defragment",
+            "its database is outgrowing its {} volume, which also needs room for a second copy during a \
+             defragmentation or restore: raise spec.storageCapacity (at most {} is needed), or delete keys and \
+             defragment",
             quantity::from_bytes(capacity).0,
             quantity::from_bytes(EtcdSpec::advised_storage_capacity(limit)).0,
         )
@@ -206,10 +207,10 @@ fn assess(claim: &PersistentVolumeClaim, now: Timestamp) -> Option<(Finding, Str
             ),
             None => match resize_deadline(claim).filter(|(deadline, _)| *deadline <= now) {
                 None => (Finding::Resizing, detail),
-                Some((_, finding @ Finding::RestartRequired)) => (finding, format!("{detail}, and its file system grows when the pod is replaced")),
+                Some((_, finding @ Finding::RestartRequired)) => (finding, format!("{detail}, and its file system will grow when the pod is replaced")),
                 Some((_, finding)) => (finding, format!(
-                    "{detail}, and isn't growing: see the claim's Events, and revert spec.storageCapacity, \
-                     or hibernate the Etcd if the storage only enlarges detached volumes"
+                    "{detail}, and isn't growing: see the claim's Events. Revert spec.storageCapacity, or, if the \
+                     storage can only expand detached volumes, hibernate the Etcd"
                 )),
             },
         }

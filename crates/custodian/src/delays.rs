@@ -36,12 +36,13 @@ pub(crate) fn members_responsive(members: &[AssessedMember<'_>]) -> Option<Condi
     let (reason, names, message) = if slow_disks.is_empty() {
         let (names, place) = locate(&links)?;
         let message = format!(
-            "the network {place} is slow or loses packets, or an etcd there lacks CPU time: round trips take longer than heartbeats"
+            "the network {place} is slow or loses packets, or etcd is short of CPU time on these members: round \
+             trips take longer than etcd's heartbeat interval"
         );
         (members_responsive::SLOW_NETWORK, names, message)
     } else {
         let message = format!(
-            "the disk of {} is slow: a sync of etcd's log takes longer than a heartbeat",
+            "the disk of {} is slow: syncing etcd's write-ahead log takes longer than the heartbeat interval",
             slow_disks.join(", ")
         );
         (members_responsive::SLOW_DISK, slow_disks, message)

@@ -110,8 +110,8 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
         with_newest_template(cluster, message)
     } else if state.update_pending {
         let message = format!(
-            "{message}. The only pending change is an update of Druid: the pods are replaced in the \
-             maintenance window, with the next change of the spec, or on request"
+            "{message}. The only pending change is an update of Druid: the pods are replaced in the maintenance \
+             window, with the next change of the spec, or when you run `druidctl reconcile`"
         );
         let reason = all_members_updated::UPDATE_PENDING;
         Condition::new(all_members_updated::TYPE, ConditionStatus::False, reason, message)
@@ -138,8 +138,8 @@ fn with_newest_template(cluster: &ObservedCluster, message: String) -> Condition
     let target = status.and_then(|status| status.target_version.as_ref());
     if let (Some(target), Some(_)) = (target, cluster.etcd.spec.etcd_image()) {
         return not_updated(format!(
-            "{message}, but not all members run etcd {target}. If this persists, something changes the image of the \
-             pods, for example an admission webhook, or the tag of the image is wrong"
+            "{message}, but not all members run etcd {target}. If this persists, check whether the image's tag is \
+             wrong, or whether an admission webhook changes the image of the pods"
         ));
     }
     let reason = all_members_updated::ALL_UPDATED;
@@ -153,7 +153,7 @@ fn not_updated(message: String) -> Condition {
 
 /// `AllMembersUpdated` after an error of the etcd-controller, with its code as the reason.
 fn not_reconciled(status: ConditionStatus, error: &LastError) -> Condition {
-    let message = format!("not everything is reconciled: {}", error.description);
+    let message = format!("the Etcd isn't fully reconciled: {}", error.description);
     Condition::new(all_members_updated::TYPE, status, &error.code, message)
 }
 

@@ -42,10 +42,11 @@ pub(crate) fn history_compacted(members: &[AssessedMember<'_>]) -> Option<Condit
         members.iter().find_map(|member| member.condition(type_))?;
         (
             history_compacted::NO_STEWARD,
-            "no member serves with a running steward".to_owned(),
+            "no serving member has a running steward (the sidecar etcd-steward)".to_owned(),
         )
     };
-    let message = format!("no steward compacts the history, so the database grows: {cause}");
+    let message =
+        format!("etcd's revision history isn't being compacted, so the database keeps growing: {cause}");
     Some(Condition::new(type_, ConditionStatus::False, reason, message))
 }
 

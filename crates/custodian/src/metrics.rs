@@ -28,17 +28,17 @@ struct EtcdGauge {
 const GAUGES: [EtcdGauge; 8] = [
     EtcdGauge {
         name: "etcddruid_etcd_quorate",
-        help: "1 if a majority of the members serves, 0 if not; no series while it is unknown",
+        help: "1 if a majority of the members is serving, otherwise 0; absent while the state is unknown",
         value: |etcd| quorate(etcd.status.as_ref()?),
     },
     EtcdGauge {
         name: "etcddruid_etcd_members",
-        help: "Members that the spec asks for",
+        help: "Desired number of members (`spec.replicas`)",
         value: |etcd| Some(etcd.spec.replicas.into()),
     },
     EtcdGauge {
         name: "etcddruid_etcd_members_ready",
-        help: "Members that serve, of those asked for",
+        help: "Number of desired members that are serving",
         value: |etcd| {
             let (ready, _) = etcd.status.as_ref()?.members_ready.as_deref()?.split_once('/')?;
             ready.parse().ok()
@@ -46,27 +46,29 @@ const GAUGES: [EtcdGauge; 8] = [
     },
     EtcdGauge {
         name: "etcddruid_etcd_backup_covered_timestamp_seconds",
-        help: "Time up to which the backups contain all writes, in seconds since 1970",
+        help: "The time up to which the backups contain all writes, as a Unix time",
         value: |etcd| Some(etcd.status.as_ref()?.last_backup_time.as_ref()?.0.as_second()),
     },
     EtcdGauge {
         name: "etcddruid_etcd_backup_proof_failed",
-        help: "1 if a proof has found the backups damaged or different from the cluster, until a later one refutes it",
+        help: "1 if a test restore (proof) found the backups damaged or different from the cluster, and no later \
+            proof has refuted this result",
         value: |etcd| Some(proof(etcd)?.verdict.is_failure().into()),
     },
     EtcdGauge {
         name: "etcddruid_etcd_backup_proven_timestamp_seconds",
-        help: "When restored backups last had the cluster's hash, in seconds since 1970",
+        help: "The last time that a test restore (proof) matched the cluster's data, as a Unix time",
         value: |etcd| Some(proof(etcd)?.last_proven_time.as_ref()?.0.as_second()),
     },
     EtcdGauge {
         name: "etcddruid_etcd_backup_proof_restore_seconds",
-        help: "How long the last successful restore of a proof took, until etcd served",
+        help: "Duration of the last successful test restore (proof), measured until the restored etcd was serving",
         value: |etcd| proof(etcd)?.restore_seconds,
     },
     EtcdGauge {
         name: "etcddruid_etcd_backup_proof_due_timestamp_seconds",
-        help: "First scheduled time since the backups were last proven or the cluster became ready, in seconds since 1970; no series in hibernation",
+        help: "When the next test restore (proof) is due, as a Unix time: the first scheduled time after both the \
+            last successful proof and the cluster becoming ready. Absent while the Etcd is hibernated",
         value: proof_due,
     },
 ];
@@ -120,7 +122,7 @@ impl Collector for StatusCollector {
         encode_conditions(decoded.clone(), &mut encoder)?;
         encode_states(
             "etcddruid_etcd_backup_state",
-            "1 for each Etcd; the label state says how much of its data the backups contain",
+            "1 for each Etcd; the label `state` says how much of the Etcd's data the backups contain",
             decoded
                 .clone()
                 .map(|etcd| (etcd, self.backup_state(etcd).as_str())),
@@ -128,7 +130,7 @@ impl Collector for StatusCollector {
         )?;
         encode_states(
             "etcddruid_etcd_update_state",
-            "1 for each Etcd; the label state says how far the newest change has been rolled out",
+            "1 for each Etcd; the label `state` says how far the newest change has been rolled out",
             decoded.clone().map(|etcd| (etcd, UpdateState::of(etcd).as_str())),
             &mut encoder,
         )?;

@@ -135,9 +135,9 @@ pub(crate) fn restore_condition(
         (None, None) if has_served => (
             False,
             restore::HAS_OWN_DATA,
-            "spec.restoreFrom wasn't used, because the volumes or spec.backup.store already contained \
-             data: remove the field, or refresh the clone by creating the Etcd again without its claims, and \
-             with a new prefix",
+            "spec.restoreFrom wasn't used, because the volumes or spec.backup.store already contained data: \
+             remove the field. To restore from that source after all, delete the Etcd and its \
+             PersistentVolumeClaims, and create the Etcd again with a new prefix in spec.backup.store",
         ),
         (None, None) => (
             False,

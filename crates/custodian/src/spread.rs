@@ -28,8 +28,8 @@ pub(crate) fn members_spread(cluster: &ObservedCluster, previous: Option<&Condit
         .unwrap_or_default();
     Some(if most >= majority(total) {
         let message = format!(
-            "{most} of {total} members run on node {node}, whose loss would cost the quorum: add nodes or set \
-             spec.schedulingConstraints, and replace these members one at a time"
+            "{most} of {total} members run on node {node}, so the cluster would lose its quorum if that node \
+             failed: add nodes or set spec.schedulingConstraints, and replace these members one at a time"
         );
         Condition::new(
             reason::TYPE,

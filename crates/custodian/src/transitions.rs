@@ -116,7 +116,7 @@ fn member_transition(old: Option<&EtcdMemberSummary>, new: &EtcdMemberSummary) -
 
 fn leader_transition(old: Option<&str>, new: Option<&str>) -> Option<Transition> {
     let (old, new) = (old?, new?);
-    let note = || format!("member {new} leads the cluster");
+    let note = || format!("member {new} is the new leader");
     (old != new).then(|| normal(event::LEADER_CHANGED, note()).related_to(new))
 }
 

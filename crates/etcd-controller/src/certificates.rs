@@ -101,7 +101,10 @@ pub(crate) async fn certificates(ctx: StepContext<'_>, seen: &Observed<'_>) -> (
     }
     if let Some(error) = faults.issuer.take_if(|_| !applies) {
         let error = error_chain(&error);
-        warn!(error, "the existing certificates stay in use");
+        warn!(
+            error,
+            "failed to get certificates from cert-manager, so the existing certificates stay in use"
+        );
     }
     (found, faults)
 }

@@ -165,8 +165,8 @@ async fn doubt_about_backups(client: &Client, etcd: &Etcd) -> Result<Option<Stri
     }
     let ready = etcd.condition(backup_ready::TYPE);
     if !ready.is_some_and(Condition::is_true) {
-        let cause = ready.map_or("the condition was never reported", |ready| &ready.message);
-        return Ok(Some(format!("BackupReady wasn't True: {cause}")));
+        let cause = ready.map_or("the condition has never been reported", |ready| &ready.message);
+        return Ok(Some(format!("The condition BackupReady wasn't True: {cause}")));
     }
     // An edit just before the deletion may not have reached the condition.
     let secrets = read_backup_secrets(client, etcd).await?;
@@ -185,7 +185,10 @@ fn time_since_deletion(etcd: &Etcd) -> Duration {
 /// Writes the status. A failure is only logged: an Etcd whose status the API server refuses must be deletable too.
 async fn report(ctx: StepContext<'_>, etcd: &Etcd, outcome: &ReconcileOutcome, diagnosis: &Diagnosis) {
     if let Err(error) = write_status(ctx, etcd, outcome, diagnosis, None, None).await {
-        warn!(error = error_chain(&error), "failed to report the deletion");
+        warn!(
+            error = error_chain(&error),
+            "failed to write the status of an Etcd that is being deleted"
+        );
     }
 }
 

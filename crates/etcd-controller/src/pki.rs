@@ -29,7 +29,7 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_mins(5);
 /// Why a certificate can't be created or read.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
-    #[error("create a certificate: {0}")]
+    #[error("failed to create a certificate: {0}")]
     Create(#[from] rcgen::Error),
     #[error("{0:?} can't be a name in a certificate")]
     Name(String),

@@ -64,7 +64,9 @@ async fn restore(ctx: StepContext<'_>, mut etcd: Arc<Etcd>) -> Result<Option<Arc
             Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {
                 return Ok(None);
             }
-            Err(error) => return Err(request_error("put back labels and annotations")(error).into()),
+            Err(error) => {
+                return Err(request_error("restore the Etcd's removed labels and annotations")(error).into());
+            }
         };
     }
     if !lost.is_empty() {

@@ -72,7 +72,7 @@ pub enum AdditionError {
     #[error("{field}.volumeMounts: {path:?} must begin with a slash, and not contain `..`")]
     Path { field: &'static str, path: String },
     #[error(
-        "{field}.volumeMounts: {path:?} overlaps Druid's {own}: choose another mountPath, like one below /mnt"
+        "{field}.volumeMounts: {path:?} overlaps Druid's {own}: choose another mountPath, for example below /mnt"
     )]
     Overlap {
         field: &'static str,
@@ -84,7 +84,8 @@ pub enum AdditionError {
     )]
     Variable(String),
     #[error(
-        "spec.etcd.env: etcd would ignore {0}, since it has a configuration file: set the option in spec.etcd.extraOptions"
+        "spec.etcd.env: etcd would ignore {0}, because Druid starts etcd with a configuration file: set the \
+         option in spec.etcd.extraOptions"
     )]
     EtcdOption(String),
 }

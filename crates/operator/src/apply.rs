@@ -51,14 +51,14 @@ const CONFLICT_RETRIES: usize = 5;
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
     /// The wanted object can't be written as JSON.
-    #[error("encode {kind} {name}")]
+    #[error("failed to encode {kind} {name}")]
     Encode {
         kind: String,
         name: String,
         source: serde_json::Error,
     },
     /// The API server refused the request, or wasn't reached.
-    #[error("apply {kind} {name}: {source}")]
+    #[error("failed to apply {kind} {name}: {source}")]
     Request {
         kind: String,
         name: String,
@@ -152,7 +152,7 @@ impl Applier {
             match api.get(&name).await {
                 Ok(stored) => self.writes.record(&stored),
                 Err(error) => {
-                    warn!(%kind, name, %error, "the cache lacks a recent write, and reading the object failed");
+                    warn!(%kind, name, %error, "failed to read an object that is outdated in the cache");
                 }
             }
         }

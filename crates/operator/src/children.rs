@@ -159,7 +159,9 @@ mod tests {
         }
         let error = delete_answered(403, status(403, "Forbidden")).await.unwrap_err();
         assert!(
-            error.to_string().starts_with("delete ConfigMap owner: "),
+            error
+                .to_string()
+                .starts_with("failed to delete ConfigMap owner: "),
             "{error}"
         );
     }

@@ -104,7 +104,7 @@ pub struct Flags {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file can't be read.
-    #[error("read configuration file {path}")]
+    #[error("failed to read configuration file {path}")]
     Read { path: PathBuf, source: std::io::Error },
     /// A text is not YAML.
     #[error("{origin} is not valid YAML: {message}")]

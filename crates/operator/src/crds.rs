@@ -26,12 +26,12 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// Applies the CRDs of this version, whoever has installed them before.
 pub(crate) async fn apply() -> anyhow::Result<()> {
-    let config = kube_access::config::infer().context("find the Kubernetes API server")?;
-    let client = Client::try_from(config).context("make a Kubernetes client")?;
+    let config = kube_access::config::infer().context("failed to find the Kubernetes API server")?;
+    let client = Client::try_from(config).context("failed to create a Kubernetes client")?;
     let crds = Api::all(client);
     for crd in api::crd::all() {
         let applied = replace(&crds, &crd, |_| true).await;
-        applied.with_context(|| format!("apply the CRD {}", crd.name_any()))?;
+        applied.with_context(|| format!("failed to apply the CRD {}", crd.name_any()))?;
     }
     Ok(())
 }

@@ -128,7 +128,11 @@ impl Elector {
                     // The next renewal is due after half of the deadline. The other half is left for retries.
                     pause = pause.max((self.renew_deadline / 2).saturating_sub(took));
                     if last_renewal.replace(sent).is_none() {
-                        info!(lease = self.name, identity = self.identity, "leading");
+                        info!(
+                            lease = self.name,
+                            identity = self.identity,
+                            "acquired the leader lease"
+                        );
                         self.leading.send_replace(true);
                     }
                 }
@@ -288,7 +292,7 @@ impl Elector {
             Ok::<_, kube::Error>(())
         };
         match timeout(self.retry_period, released).await {
-            Ok(Ok(())) => info!(lease = self.name, "released"),
+            Ok(Ok(())) => info!(lease = self.name, "released the leader lease"),
             Ok(Err(error)) => warn!(lease = self.name, %error, "failed to release the leader lease"),
             Err(_) => warn!(lease = self.name, "releasing the leader lease timed out"),
         }

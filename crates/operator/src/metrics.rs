@@ -37,7 +37,7 @@ impl Default for ControllerMetrics {
         Self {
             reconciles: registry.add(
                 "etcddruid_reconciles",
-                "Reconciles by outcome: `ok`, or the reason of the error",
+                "Number of reconciles; the label `outcome` is `ok` or the reason of the error",
                 Family::default(),
             ),
             durations: registry.add(
@@ -47,12 +47,13 @@ impl Default for ControllerMetrics {
             ),
             leader: registry.add(
                 "etcddruid_leader",
-                "1 while this replica is the active one",
+                "1 while this replica of the controller is the active one (the leader), otherwise 0",
                 Gauge::default(),
             ),
             pruned_answers: registry.add(
                 "etcddruid_pruned_answers",
-                "Answers of the API server that were refused, because a CRD lacks Druid's fields",
+                "Number of API server responses that the controller rejected because the installed CRD lacks \
+                 Druid's fields",
                 Counter::default(),
             ),
             registry,

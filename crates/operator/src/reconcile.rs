@@ -108,9 +108,9 @@ pub type Guarded<K> = DeserializeGuard<K>;
 enum DriverError<E: Reason> {
     #[error(transparent)]
     Reconcile(E),
-    #[error("panicked: {0}")]
+    #[error("the reconcile panicked: {0}")]
     Panic(String),
-    #[error("reconcile not done within {MAX_DURATION:?}")]
+    #[error("the reconcile timed out after {MAX_DURATION:?}")]
     Timeout,
     #[error("{0}")]
     Undecodable(String),

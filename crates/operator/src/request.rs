@@ -4,7 +4,7 @@ use service::Reason;
 
 /// A request that the API server refused, or that didn't reach it.
 #[derive(Debug, thiserror::Error)]
-#[error("{action}: {source}")]
+#[error("failed to {action}: {source}")]
 pub struct RequestError {
     action: String,
     source: Box<kube::Error>,
@@ -45,7 +45,7 @@ mod tests {
         let error = request_error("create a pod")(kube::Error::Api(serde_json::from_value(status).unwrap()));
         assert_eq!(
             service::error_chain(&error),
-            "create a pod: ApiError: exceeded quota: Forbidden"
+            "failed to create a pod: ApiError: exceeded quota: Forbidden"
         );
     }
 }

@@ -229,8 +229,8 @@ struct Clients {
 
 impl Clients {
     fn infer(fence: &Fence, pruned: impl FnOnce(Client) -> RefusePruned) -> anyhow::Result<Self> {
-        let config = kube_access::config::infer().context("find the Kubernetes API server")?;
-        Self::new(config, fence, pruned).context("make a Kubernetes client")
+        let config = kube_access::config::infer().context("failed to find the Kubernetes API server")?;
+        Self::new(config, fence, pruned).context("failed to create a Kubernetes client")
     }
 
     /// `pruned` gets the client for its Events.

@@ -128,7 +128,8 @@ fn assess_schedule(
 ) -> TimedCondition {
     if let Some(owner) = &reported.owner_without_steward {
         let message = format!(
-            "etcd serves, but a sidecar of the backup owner {owner} is down: see the log of its container etcd-steward; {}",
+            "etcd is serving, but a sidecar of member {owner}, which takes the backups, is down: see the log of \
+             its container etcd-steward; {}",
             describe_stored(reported, schedule)
         );
         return (
@@ -168,9 +169,9 @@ fn assess_schedule(
         return pending(reported, message, deadline);
     }
     let cause = if now >= full_overdue_at {
-        "the full snapshot that is due isn't stored"
+        "the scheduled full snapshot is overdue"
     } else {
-        "newer changes aren't known to be stored"
+        "no member has confirmed that the latest changes are backed up"
     };
     overdue(reported, &format!("{cause}; {stored}"))
 }
@@ -184,11 +185,11 @@ fn assess_kinds(
 ) -> Vec<Condition> {
     let judge = |type_, overdue_at: Option<Timestamp>, what: &str| match overdue_at {
         Some(overdue_at) if now < overdue_at => {
-            let message = format!("{what} are stored in time");
+            let message = format!("{what} are stored on schedule");
             Condition::new(type_, ConditionStatus::True, backup_ready::SUCCEEDED, message)
         }
         _ if is_pending => {
-            let message = format!("it is too early to say whether {what} are stored in time");
+            let message = format!("it is too early to say whether {what} are stored on schedule");
             Condition::new(type_, ConditionStatus::Unknown, backup_ready::PENDING, message)
         }
         _ => {
@@ -256,7 +257,7 @@ fn overdue(reported: &ReportedBackups<'_>, cause: &str) -> TimedCondition {
     let advice = if reported.has_foreign_leader {
         FOREIGN_LEADER_ADVICE
     } else {
-        "See the events and the log of the leading member"
+        "See the Events of the Etcd, and the log of the container etcd-steward in the leader's pod"
     };
     let message = format!("{cause}. {advice}");
     (

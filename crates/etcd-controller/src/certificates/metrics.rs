@@ -29,7 +29,7 @@ impl CertificateMetrics {
         Self {
             expiries: registry.add(
                 "etcddruid_etcd_certificate_expiry_timestamp_seconds",
-                "When the first certificate that the members use for a port expires, or its CA, in seconds since 1970",
+                "The earliest expiry among the certificates and CAs that the members use on a port, as a Unix time",
                 Family::default(),
             ),
         }

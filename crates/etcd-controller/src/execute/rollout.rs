@@ -162,7 +162,7 @@ impl Rollouts {
             Err(error @ ReconcileError::Steward(_)) => {
                 info!(
                     error = error_chain(&error),
-                    "the rollout is waiting for a steward"
+                    "the rollout is waiting, because a request to a member's steward has failed"
                 );
                 Ok(Attempt::Blocked(failure(&error), POLL_INTERVAL))
             }

@@ -130,7 +130,7 @@ impl OperatorSwitch {
                 && is_controlled_by(lease, etcd)
                 && removal.keys().any(|key| lease.annotations().contains_key(key))
             {
-                patch(ctx.client(), lease, &fields, "hand a Lease back").await?;
+                patch(ctx.client(), lease, &fields, "hand a Lease back to etcd-druid").await?;
             }
         }
         if is_applied(&self.set) {

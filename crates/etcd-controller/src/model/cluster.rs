@@ -305,8 +305,8 @@ impl Tls {
     pub(crate) fn peer_switch(&self) -> Option<String> {
         let step = match (self.peer, self.wanted_peer) {
             (peer, wanted) if peer == wanted => return None,
-            (_, PeerTls::On) => "enabled: first, all members get their certificates",
-            _ => "disabled: first, all members serve without TLS, and keep their certificates",
+            (_, PeerTls::On) => "enabled: in the first step, all members get their certificates",
+            _ => "disabled: in the first step, all members serve without TLS, but keep their certificates",
         };
         Some(format!(
             "TLS between the peers is being {step}. The members restart etcd one at a time"

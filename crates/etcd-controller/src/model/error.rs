@@ -39,7 +39,7 @@ pub enum ReconcileError {
     #[error(transparent)]
     Steward(#[from] StewardError),
     /// The Etcd was deleted after the reconcile began.
-    #[error("the Etcd is gone")]
+    #[error("the Etcd was deleted during the reconcile")]
     Gone,
     /// An error that is retried earlier than usual, because a certificate is about to expire or a member is missing.
     #[error("{}", error_chain(&**.error))]
@@ -100,7 +100,7 @@ impl Reason for ReconcileError {
 /// An object that the Etcd refers to couldn't be read.
 #[derive(Debug, thiserror::Error)]
 pub enum DereferenceError {
-    #[error("read Secret {name}: {source}")]
+    #[error("failed to read Secret {name}: {source}")]
     Secret { name: String, source: Box<kube::Error> },
     #[error(transparent)]
     Request(#[from] RequestError),
@@ -117,7 +117,7 @@ impl Reason for DereferenceError {
 
 /// A configuration couldn't be written as YAML.
 #[derive(Debug, thiserror::Error)]
-#[error("write {file} as YAML: {source}")]
+#[error("failed to encode {file} as YAML: {source}")]
 pub struct EncodeError {
     pub(crate) file: String,
     pub(crate) source: serde_saphyr::ser::Error,

@@ -42,7 +42,11 @@ impl fmt::Display for OutdatedSteward {
         if self.is_pinned {
             f.write_str("Remove spec.backup.image, or name a newer image there")
         } else {
-            write!(f, "To update them now, run `druidctl reconcile {}`", self.etcd)
+            write!(
+                f,
+                "To update the pods now, run `druidctl reconcile {}`",
+                self.etcd
+            )
         }
     }
 }

@@ -243,7 +243,8 @@ async fn creation_fault(
     (last.count > Some(1)).then(|| Blockage {
         code: member_fault::POD_NOT_CREATED,
         description: format!(
-            "pod {pod} can't be created ({}): correct the spec, or the policy or quota",
+            "pod {pod} can't be created ({}): correct the spec, or the admission policy or ResourceQuota that \
+             refuses the pod",
             excerpt(refusal)
         ),
     })

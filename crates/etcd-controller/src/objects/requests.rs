@@ -70,7 +70,10 @@ pub(crate) async fn try_create<K: Applicable>(
         // The name is checked last, after validation and admission.
         Err(kube::Error::Api(status)) if dry_run && status.reason == "AlreadyExists" => Ok(None),
         Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => Ok(Some(status.message)),
-        Err(error) => Err(request_error(format!("check the new {}", K::kind(&())))(error)),
+        Err(error) => Err(request_error(format!(
+            "check whether the API server accepts the new {}",
+            K::kind(&())
+        ))(error)),
     }
 }
 

@@ -136,7 +136,7 @@ impl UpdateHalt {
 pub(crate) fn gauge(registry: &Registry) -> Gauge {
     registry.add(
         "etcddruid_update_halted",
-        "1 while no further cluster takes this update of Druid, because it has failed on one",
+        "1 while an update of Druid is halted because it failed on a cluster, otherwise 0",
         Gauge::default(),
     )
 }

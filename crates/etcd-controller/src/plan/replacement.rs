@@ -237,11 +237,12 @@ impl<'a> Replacement<'a> {
                 names.join(", ")
             )
         } else if self.has_spare() && self.ready_first_pod().is_some() {
-            let text = "the spare member is about to leave".to_owned();
+            let text =
+                "the spare member, which was added to replace the volume, is about to leave".to_owned();
             return Some(Action::Wait(Progress::UnderWay(text)));
         } else if self.has_spare() {
             format!(
-                "a spare member stands in until {} is serving",
+                "a temporary spare member stays in the cluster until member {} is serving",
                 self.cluster.member_name(0)
             )
         } else if self.cluster.wanted_replicas > 0
@@ -280,7 +281,7 @@ fn check_fit(seen: &Observed<'_>, cluster: &ValidatedCluster) -> Progress {
         }),
         (_, Some((Some(_), _))) => Progress::Done,
         (_, unknown) => Progress::WaitingForMembers(format!(
-            "the volumes will shrink when {} has reported the size of its database",
+            "the volumes will shrink when member {} has reported the size of its database",
             unknown.map_or_else(|| cluster.member_name(0), |(_, member)| member)
         )),
     }

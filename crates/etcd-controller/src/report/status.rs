@@ -98,7 +98,7 @@ impl ReconcileOutcome {
             && is_expected_failure(etcd, code, diagnosis.misses_members(), now)
             && diagnosis.faults.is_empty()
         {
-            let description = format!("members are starting, and until then {description}");
+            let description = format!("members are starting, and until they are ready, {description}");
             *self = Self::Unfinished(Progress::UnderWay(description));
         }
     }

@@ -23,7 +23,7 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
             "etcd.quota",
             quota,
             16 << 20,
-            "at its quota, etcd refuses all writes",
+            "etcd refuses all writes once its database reaches the quota",
         ),
         (
             "storageCapacity",
@@ -35,7 +35,7 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
             "backup.deltaSnapshotMemoryLimit",
             delta_limit,
             64 << 10,
-            "each delta snapshot is an object in the store",
+            "a lower limit creates very many small delta snapshots in the store",
         ),
     ];
     let mut warnings = Vec::new();
@@ -51,8 +51,8 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
     if let Some((quota, _)) = quota.zip(room).filter(|(quota, room)| quota > room) {
         let advised = from_bytes(EtcdSpec::advised_storage_capacity(quota)).0;
         warnings.push(format!(
-            "a database of spec.etcd.quota doesn't fit on the volumes together with etcd's write-ahead log: set \
-             spec.storageCapacity to {advised}"
+            "a database as large as spec.etcd.quota doesn't fit on the volumes together with etcd's write-ahead \
+             log: set spec.storageCapacity to {advised}"
         ));
     }
     if spec
@@ -65,8 +65,9 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
     }
     if let Some(objects) = kept_objects(spec).filter(|objects| *objects > MAX_LISTED_OBJECTS as u64) {
         warnings.push(format!(
-            "spec.backup.deltaSnapshotRetentionPeriod keeps up to {objects} objects, and `list`, `explain` and copies fail \
-             with more than {MAX_LISTED_OBJECTS}: shorten it, or lengthen spec.backup.deltaSnapshotPeriod"
+            "spec.backup.deltaSnapshotRetentionPeriod keeps up to {objects} objects in the store, but the \
+             commands `list` and `explain` and copies of the backups fail with more than {MAX_LISTED_OBJECTS}: \
+             shorten that period, or lengthen spec.backup.deltaSnapshotPeriod"
         ));
     }
     // The API server refuses the next two settings, except in an Etcd that already contains them.

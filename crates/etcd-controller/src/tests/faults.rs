@@ -132,7 +132,7 @@ async fn an_unbound_claim_is_named_also_without_events() {
     assert_reported(
         &server,
         "VolumeNotBound",
-        "PersistentVolumeClaim c gets no volume",
+        "PersistentVolumeClaim c can't be bound to a volume",
     )
     .await;
 }

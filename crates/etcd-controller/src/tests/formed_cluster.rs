@@ -159,7 +159,7 @@ async fn settings_that_would_stop_the_members_are_not_applied() {
         (
             "/spec/etcd",
             json!({"quota": "4Gi"}),
-            "the database of main-1 is 5Gi",
+            "the database of member main-1 is 5Gi",
         ),
         (
             "/spec/backup",

@@ -28,7 +28,7 @@
 - - volumes: [{name: a, ephemeral: {volumeClaimTemplate: {spec: {storageClassName: fast}}}}]
   - policy.storageClasses
   - {volumes: [ephemeral], storageClasses: [fast]}
-- [{volumes: [{name: a, emptyDir: {}}], etcd: {volumeMounts: [{name: a, mountPath: /usr/local/bin}]}}, /usr belongs to the image, null]
+- [{volumes: [{name: a, emptyDir: {}}], etcd: {volumeMounts: [{name: a, mountPath: /usr/local/bin}]}}, must not overlap /usr, null]
 - [{volumes: [{name: a, emptyDir: {}}], backup: {volumeMounts: [{name: a, mountPath: /etc/ssl}]}}, spec.backup.volumeMounts, null]
 - [{etcd: {env: [{name: PATH, value: /mnt}]}}, spec.etcd.env, {env: [PATH]}]
 - [{backup: {env: [{name: HTTPS_PROXY, value: "http://a.example"}]}}, spec.backup.env, {env: ["*_PROXY"]}]

@@ -230,7 +230,12 @@ async fn a_class_without_volumes_costs_no_member_and_can_be_taken_back_or_correc
 async fn volumes_only_shrink_if_the_data_is_known_to_fit() {
     for (db_size, state, text, new_size) in [
         (Some("1600Mi"), "Error", "is 1600Mi, and doesn't fit", "8Gi"),
-        (None, "Processing", "when main-0 has reported the size", "2Gi"),
+        (
+            None,
+            "Processing",
+            "when member main-0 has reported the size",
+            "2Gi",
+        ),
     ] {
         let cluster = Cluster {
             db_size,
@@ -487,6 +492,6 @@ async fn the_spare_member_stays_until_etcd_would_remove_it() {
     cluster.run(1).await;
     assert_eq!(
         last_operation(&cluster.server).1,
-        "the spare member is about to leave"
+        "the spare member, which was added to replace the volume, is about to leave"
     );
 }

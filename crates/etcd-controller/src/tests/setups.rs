@@ -317,7 +317,7 @@ async fn there_is_no_rollback_to_a_template_whose_secret_is_gone() {
         "the stewards may repair data again"
     );
     assert!(
-        cluster.error().contains("Secret jwt, which is gone"),
+        cluster.error().contains("Secret jwt, which no longer exists"),
         "{}",
         cluster.error()
     );

@@ -138,7 +138,7 @@ async fn members_with_v2_data_stay_on_3_5_until_it_is_gone() {
     let status = server.get::<Etcd>("main").unwrap().status.unwrap();
     let error = &status.last_errors[0];
     assert_eq!(error.code, "V2DataFound");
-    assert!(error.description.contains("v2 data of main-2"), "{error:?}");
+    assert!(error.description.contains("v2 data in pod main-2"), "{error:?}");
 
     stewards.with_v2_data.lock().clear();
     roll(&server, &stewards).await;

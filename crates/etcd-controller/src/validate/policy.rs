@@ -95,7 +95,7 @@ pub(crate) fn condition(
             (
                 ConditionStatus::True,
                 policy_met::ALLOWED,
-                "the installation's profile allows this spec".to_owned(),
+                "the policy profile of this Druid installation allows this spec".to_owned(),
             )
         }
     };
@@ -135,7 +135,7 @@ fn review_spec<'a>(
     {
         review.refuse(
             "spec.backup.tls.allowedClientNames",
-            "without a list of names, any client with a certificate from this CA may remove members",
+            "must list at least one name, or any client with a certificate from this CA may remove members",
         );
     }
     if is_switching && !context.policy.takeovers {
@@ -187,7 +187,8 @@ fn review_scheduling(review: &mut Review<'_>, spec: &EtcdSpec) {
     if required.into_iter().flatten().any(selects_others) {
         review.refuse(
             "spec.schedulingConstraints.affinity",
-            "a required podAntiAffinity would keep pods of other namespaces away, so make it a preferred one",
+            "a required podAntiAffinity must not select other namespaces, because it would keep their pods off \
+             the members' nodes: make it a preferred one",
         );
     }
 }
@@ -228,13 +229,13 @@ fn review_etcd_options(review: &mut Review<'_>, config: &EtcdConfig, cluster_dom
             "auth-token" if value.split(',').any(|setting| names_foreign_key(setting, config)) => {
                 review.refuse(
                     &field,
-                    format!("only the keys in {ETCD_TLS} and in spec.etcd.volumeMounts are allowed"),
+                    format!("only key files in {ETCD_TLS} and in spec.etcd.volumeMounts are allowed"),
                 );
             }
             "max-request-bytes" if value.parse::<u64>().is_ok_and(|bytes| bytes > MAX_REQUEST_BYTES) => {
                 review.refuse(
                     &field,
-                    format!("a delta snapshot can't hold a write of more than {MAX_REQUEST_BYTES} bytes"),
+                    format!("must be at most {MAX_REQUEST_BYTES} bytes: a delta snapshot can't hold a larger write"),
                 );
             }
             "distributed-tracing-address" => review_address(review, &field, value, cluster_domain),

@@ -59,7 +59,7 @@ pub(crate) fn check_change(running: &MemberVersions, wanted: EtcdVersion) -> Res
     }
     if wanted.release() < highest.release() {
         if highest.release() == NO_DOWNGRADE {
-            return refuse("its data can't be converted for an earlier version".to_owned());
+            return refuse("the member's data can't be converted for an earlier version".to_owned());
         }
         if wanted.next_release() < highest.release() {
             return refuse("downgrade by one minor version at a time".to_owned());

@@ -31,7 +31,8 @@ const REPEAT_EVENT_AFTER: Duration = Duration::from_mins(30);
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the CRD of {kind} lacks Druid's fields, so the controllers wait: apply Druid's CRDs, or set the chart value keepCRDs"
+    "the CRD of {kind} lacks Druid's fields, so the controllers are paused: apply Druid's CRDs, or set the chart \
+     value keepCRDs to true"
 )]
 struct Pruned {
     kind: String,

@@ -32,11 +32,14 @@ pub enum JobError {
     #[error(transparent)]
     Policy(#[from] Refusal),
     #[error(
-        "ServiceAccount {0} wasn't created by Druid, so no Job uses it. If it was prepared for Druid's Jobs, \
-         annotate it with druid.gardener.cloud/prepared=true"
+        "ServiceAccount {0} wasn't created by Druid, so Druid doesn't run Jobs with it. If it was prepared for \
+         Druid's Jobs, annotate it with druid.gardener.cloud/prepared=true"
     )]
     ForeignAccount(String),
-    #[error("ServiceAccount {0} doesn't exist yet: see the status of the Etcd")]
+    #[error(
+        "ServiceAccount {0} doesn't exist yet: the etcd-controller creates it, so check the status of the Etcd \
+         for errors"
+    )]
     NoAccount(String),
     #[error(transparent)]
     Request(#[from] RequestError),

@@ -38,7 +38,7 @@ pub async fn node_of_leader(client: &Client, etcd: &Etcd) -> Result<Option<Strin
     let pods = Api::<Pod>::namespaced(client.clone(), &etcd.namespace_any());
     let pod = pods.get_opt(&names::pod(&name, ordinal)).await;
     Ok(pod
-        .map_err(request_error("read the pod of the leader"))?
+        .map_err(request_error("read the pod of the etcd leader"))?
         .and_then(|pod| pod.spec?.node_name))
 }
 

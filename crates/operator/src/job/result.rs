@@ -98,7 +98,7 @@ impl JobResult {
         let init = status.init_container_statuses.iter().flatten();
         let mut results = init.filter_map(|container| Self::of_container(container, now));
         results.rfind(|result| !result.succeeded).or_else(|| {
-            let message = format!("the pod failed at its start: {}", status.message.as_ref()?);
+            let message = format!("the Job's pod failed to start: {}", status.message.as_ref()?);
             Some(Self::new(condition::POD_NOT_STARTED, "unknown", message, now))
         })
     }

@@ -145,7 +145,10 @@ impl JobRunner {
             .take(&self.context, &job.namespace_any(), component)
             .await?
         else {
-            tracing::info!(component, "a Job is waiting for other Jobs in its namespace");
+            tracing::info!(
+                component,
+                "a Job is queued until other Jobs in its namespace have finished"
+            );
             return Ok(Start::Queued);
         };
         if let Some(predecessor) = predecessor {
@@ -274,7 +277,7 @@ mod tests {
             ),
             (
                 json!({"phase": "Failed", "reason": "OutOfcpu", "message": "Pod was rejected"}),
-                "the pod failed at its start: Pod was rejected",
+                "the Job's pod failed to start: Pod was rejected",
             ),
         ] {
             let state = state(&status);

@@ -70,7 +70,7 @@ impl<'a> JobStore<'a> {
             secret = api.get(name).await;
         }
         let action =
-            format!("read the store's Secret {name} (the etcd-controller grants the permission for this)");
+            format!("read the store's Secret {name} (the etcd-controller grants the permission to read it)");
         let secret = secret.map_err(request_error(action))?;
         let path = secret.data.and_then(|mut data| data.remove("hostPath"));
         // The default folder is no substitute for an unreadable name, because it may contain other backups.

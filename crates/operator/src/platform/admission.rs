@@ -131,7 +131,10 @@ pub(super) async fn without_filled_in(
 fn unless_forbidden<T: Default>(result: kube::Result<T>, action: &'static str) -> Result<T, RequestError> {
     match result {
         Err(kube::Error::Api(status)) if status.is_forbidden() => {
-            warn!("pods aren't adapted to their namespace: this controller needs permission to {action}");
+            warn!(
+                "pods aren't adapted to the user IDs or resource limits that their namespace requires: this \
+                 controller needs permission to {action}"
+            );
             Ok(T::default())
         }
         result => result.map_err(request_error(action)),

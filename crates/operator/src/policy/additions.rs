@@ -40,7 +40,8 @@ impl Review<'_> {
             for mount in &container.mounts {
                 if let Some(folder) = overlapping(&mount.mount_path, &SYSTEM_FOLDERS) {
                     let cause = format!(
-                        "{folder} belongs to the image, so choose another mountPath, like one below /mnt"
+                        "a mount must not overlap {folder}, which belongs to the image: choose another mountPath, \
+                         for example below /mnt"
                     );
                     self.refuse(&format!("{field}.volumeMounts"), cause);
                 }

@@ -63,7 +63,7 @@ impl<'a> Review<'a> {
 
     pub fn root(&mut self, field: &str, as_root: bool) {
         if as_root && !self.policy.run_as_root {
-            self.refuse(field, "root needs policy.runAsRoot");
+            self.refuse(field, "running as root needs policy.runAsRoot");
         }
     }
 
@@ -154,7 +154,7 @@ impl<'a> Review<'a> {
             if path.file_name().is_none() || !own.any(|own| path.parent() == Some(own.as_path())) {
                 let cause = format!(
                     "the folder {:.256} doesn't belong to this namespace: hostPath in the store's Secret must be \
-                     <root>/{namespace}, with a root in policy.localRoots",
+                     <root>/{namespace}, where <root> is listed in policy.localRoots",
                     folder.path
                 );
                 self.refuse("provider Local", cause);

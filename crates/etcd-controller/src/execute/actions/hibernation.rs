@@ -54,8 +54,8 @@ pub(crate) const PODS_TERMINATE: &str = "the pods are terminating";
 /// The beginning of messages about a final snapshot that failed.
 const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
                               one, set the annotation druid.gardener.cloud/skip-snapshot";
-const RESUMED_FOR_STORE: &str = "the members are serving again until their pods are replaced by pods that use \
-     the backup store in the spec";
+const RESUMED_FOR_STORE: &str = "the hibernation is paused, and the members are serving again, until their pods \
+    have been replaced with pods that use the backup store in the spec";
 
 /// Takes the next step of a hibernation. As the steps succeed, it removes first the clients' endpoints and then the
 /// pods from `layout`. `serving` are the endpoints that clients get before that, and after a failure.

@@ -133,7 +133,11 @@ impl MembershipChecks {
                 progress,
             ),
             Err(error) if !dismissed.is_empty() => {
-                let progress = Progress::blocked_by("the old members can't be removed yet", &error);
+                let progress = Progress::blocked_by(
+                    "the old members, which were taken out of spec.etcd.bootstrapWithExistingCluster, can't be \
+                     removed yet",
+                    &error,
+                );
                 (FIRST_RETRY, FIRST_RETRY, progress)
             }
             // No removal is known to be due, so this routine check backs off without an error in the status.

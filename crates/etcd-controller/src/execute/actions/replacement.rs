@@ -98,7 +98,7 @@ pub(crate) async fn replace_outdated_volume(
         "tell a member to rejoin the cluster",
     )
     .await?;
-    let note = format!("{name} gets a new volume that matches the spec");
+    let note = format!("member {name} gets a new volume that matches the spec");
     if is_first_attempt {
         info!(
             member = name,
@@ -127,7 +127,7 @@ pub(crate) async fn withdraw_orders(ctx: StepContext<'_>, seen: &Observed<'_>) -
                     etcd,
                     &name,
                     &OrderChange::Stays,
-                    "cancel a member's order to leave",
+                    "cancel the removal of a member from the cluster",
                 )
                 .await?;
             }

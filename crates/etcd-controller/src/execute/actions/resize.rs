@@ -101,8 +101,8 @@ pub(crate) async fn resize_volumes(
         return Ok(Progress::Blocked {
             code: NOT_ENLARGED,
             description: format!(
-                "the StatefulSet can't be recreated with the volume settings in the spec: {refusal}. Everything \
-                 else is applied: correct what the API server refuses"
+                "the StatefulSet can't be recreated with the volume settings in the spec: {refusal}. The rest of \
+                 the spec is applied. Correct the setting that the API server refuses"
             ),
         });
     }
@@ -139,9 +139,9 @@ async fn request(
         Err(kube::Error::Api(status)) if matches!(status.code, 403 | 422) => Ok(Progress::Blocked {
             code: NOT_ENLARGED,
             description: format!(
-                "PersistentVolumeClaim {name} can't be enlarged to {size}: {}. Everything else is applied: set \
-                 storageCapacity to the current size of the volumes, allow volume expansion in the storage class, \
-                 or change storageClass too",
+                "PersistentVolumeClaim {name} can't be enlarged to {size}: {}. The rest of the spec is applied. \
+                 Set spec.storageCapacity to the current size of the volumes, set allowVolumeExpansion in the \
+                 StorageClass, or also change spec.storageClass",
                 status.message
             ),
         }),

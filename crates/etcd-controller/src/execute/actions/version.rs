@@ -146,11 +146,11 @@ fn judge_searches(etcd: &Etcd, wanted: EtcdVersion, searches: &[Search<'_>]) -> 
                 return refused_for_v2_data(etcd, wanted, pod, &answer.found);
             }
             Ok(answer) if !answer.done => Progress::Preparing(format!(
-                "checking {pod} for v2 data before the members change to etcd {wanted}"
+                "checking pod {pod} for etcd v2 data before the members change to etcd {wanted}"
             )),
             Err(error) if serves(pod) => Progress::blocked_by(
                 &format!(
-                    "the members won't change to etcd {wanted} until {pod} has been checked for v2 data"
+                    "the members won't change to etcd {wanted} until pod {pod} has been checked for etcd v2 data"
                 ),
                 error,
             ),
@@ -167,8 +167,8 @@ fn judge_searches(etcd: &Etcd, wanted: EtcdVersion, searches: &[Search<'_>]) -> 
     }
     unsearched.sort_unstable();
     progress.and(Progress::UnderWay(format!(
-        "the members will change to etcd {wanted} when {} can be checked for v2 data. If they can't start with \
-         their old version, set the annotation {SKIP_SNAPSHOT}",
+        "the members will change to etcd {wanted} when {} can be checked for etcd v2 data. If the members can't \
+         start with their old version, set the annotation {SKIP_SNAPSHOT}",
         unsearched.join(", ")
     )))
 }
@@ -178,9 +178,9 @@ fn refused_for_v2_data(etcd: &Etcd, wanted: EtcdVersion, pod: &str, found: &str)
     Progress::Blocked {
         code: "V2DataFound",
         description: format!(
-            "the members keep their version, because etcd {wanted} can't start with the v2 data of {pod}: {found}. \
-             Backups contain no v2 data. To drop the v2 data, stop the clients, run `druidctl snapshot {path}`, and \
-             rewind the cluster to the snapshot that the command prints"
+            "the members keep their version, because etcd {wanted} can't start with the v2 data in pod {pod}: \
+             {found}. Backups contain no v2 data. To drop the v2 data, stop the clients, run `druidctl snapshot \
+             {path}`, and rewind the cluster to the snapshot that the command prints"
         ),
     }
 }
@@ -259,7 +259,8 @@ async fn store_raft_snapshots(
         failed => return failed,
     }
     Progress::Preparing(format!(
-        "the members are storing snapshots of their Raft logs, because etcd {wanted} can't read all log entries"
+        "the members are storing snapshots of their Raft logs, because the logs may contain entries that etcd \
+         {wanted} can't read"
     ))
 }
 
@@ -267,7 +268,7 @@ async fn cancel_conversion(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
     let stewards = locator::by_rank(etcd, &decoded(ctx.caches.members_of(etcd)));
     match cancel_downgrade(ctx.stewards, &stewards).await {
         Ok(()) => Progress::Done,
-        Err(error) => Progress::blocked_by("etcd's downgrade can't be cancelled", &error),
+        Err(error) => Progress::blocked_by("failed to cancel the downgrade of etcd", &error),
     }
 }
 

@@ -39,12 +39,12 @@ pub(crate) async fn pass_on_addresses(ctx: StepContext<'_>, etcd: &Etcd) {
         }
         let (change, action) = (
             OrderChange::Addresses(wanted.clone()),
-            "pass the addresses of new pods on to a member",
+            "tell a member the addresses of new pods",
         );
         if let Err(error) = annotate_member(ctx, etcd, &member.name_any(), &change, action).await {
             info!(
                 error = error_chain(&error),
-                "failed to tell a member the addresses of new pods, so it has to wait for DNS"
+                "a member wasn't told the addresses of new pods, so it has to wait for DNS to resolve them"
             );
         }
     }

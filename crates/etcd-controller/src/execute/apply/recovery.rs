@@ -31,7 +31,7 @@ pub(crate) async fn pass_on_recovery(ctx: StepContext<'_>, etcd: &Etcd) -> Resul
                 etcd,
                 &member.name_any(),
                 &OrderChange::Recovery(wanted.clone()),
-                "pass a recovery on to a member",
+                "tell a member about the recovery of the cluster",
             )
             .await?;
         }

@@ -81,7 +81,7 @@ async fn complete(
     }
     let metadata = json!({"resourceVersion": account.resource_version(), "annotations": annotations});
     let fields = json!({"metadata": metadata, "imagePullSecrets": secrets});
-    let action = "complete the prepared ServiceAccount";
+    let action = "update the annotations and pull secrets of the prepared ServiceAccount";
     patch(&context.client, account, &fields, action).await?;
     Ok(Change::Updated)
 }

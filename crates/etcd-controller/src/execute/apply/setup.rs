@@ -116,7 +116,7 @@ pub(crate) async fn reorder_options(
                 etcd,
                 &name,
                 &OrderChange::ConfigHash(hash),
-                "order a member's options",
+                "tell a member which etcd configuration to run with",
             )
             .await?;
         }

@@ -97,7 +97,13 @@ pub(crate) async fn stop_pods(ctx: StepContext<'_>, set: &StatefulSet) -> Result
 pub(crate) async fn hand_back(ctx: StepContext<'_>, set: &StatefulSet) -> Result<(), RequestError> {
     let spec = json!({"updateStrategy": {"type": "RollingUpdate"}});
     let fields = json!({"metadata": {"annotations": {APPLIED_HASH: null}}, "spec": spec});
-    patch(ctx.client(), set, &fields, "hand the StatefulSet back").await
+    patch(
+        ctx.client(),
+        set,
+        &fields,
+        "hand the StatefulSet back to etcd-druid",
+    )
+    .await
 }
 
 /// Deletes the StatefulSet, leaves its pods running, and waits up to [`DELETION_TIMEOUT`] until it is gone.

@@ -88,14 +88,18 @@ async fn execute(
         VolumeStep::Done | VolumeStep::WaitFor(_) | VolumeStep::WaitUntil(_) => {}
         VolumeStep::Record(member) => {
             record_loss(ctx, etcd, member, Some(clock::now())).await?;
-            let note = format!("the volume of {} is lost: {}", member.name, member.why_lost());
+            let note = format!(
+                "the volume of member {} is lost: {}",
+                member.name,
+                member.why_lost()
+            );
             warn_about(ctx.operator, etcd, member, "VolumeLost", note).await;
         }
         VolumeStep::Forget(member) => record_loss(ctx, etcd, member, None).await?,
         VolumeStep::Keep(member) => {
             let note = format!(
-                "the lost volume of {} isn't replaced: no serving member belongs to the same cluster, so the volume \
-                 may contain the only copy of the data",
+                "the lost volume of member {} isn't replaced: no serving member belongs to the same cluster, so \
+                 the volume may contain the only copy of the data",
                 member.name
             );
             warn_about(ctx.operator, etcd, member, "LostVolumeKept", note).await;
@@ -121,13 +125,16 @@ async fn replace(
     let replaced = replace_volume(ctx, etcd, pods, member.ordinal, lost.as_ref()).await;
     if let Err(ReconcileError::Steward(error)) = &replaced {
         let (name, cause) = (&member.name, error_chain(error));
-        let note = format!("the lost volume of {name} isn't replaced yet: {cause}");
+        let note = format!("the lost volume of member {name} isn't replaced yet: {cause}");
         warn_about(ctx.operator, etcd, member, error.reason(), note).await;
     }
     replaced?;
     let why = member.why_lost();
     info!(member = member.name, claim, why, "replaced a lost volume");
-    let note = format!("{} gets a new volume. The old one is lost: {why}", member.name);
+    let note = format!(
+        "member {} gets a new volume. The old one is lost: {why}",
+        member.name
+    );
     let events = ctx.operator.events.related_to(reference(etcd, member));
     events.normal(etcd, ACTION, "VolumeReplaced", note).await;
     Ok(())

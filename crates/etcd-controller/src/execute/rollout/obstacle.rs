@@ -69,7 +69,8 @@ impl Obstacle {
     pub(super) fn failure(consequence: &str, error: &ReconcileError) -> Self {
         let remedy = match error {
             ReconcileError::Steward(error) if error.reason() != api::conditions::member::LOCKED_OUT => {
-                ". Check the stewards, and that network policies let the etcd-controller reach them"
+                ". Check that the stewards (the sidecars etcd-steward) are running, and that network policies let \
+                 the etcd-controller reach them"
             }
             _ => "",
         };
@@ -85,8 +86,8 @@ impl Obstacle {
     /// The API server would refuse the successor of a pod. This is reported at once.
     pub(super) fn refusal(refusal: &str) -> Self {
         let description = format!(
-            "outdated pods stay, because the API server would refuse the new ones: {refusal}. Correct the spec, or \
-             the policy or quota"
+            "outdated pods stay, because the API server would refuse the new ones: {refusal}. Correct the spec, \
+             or the admission policy or ResourceQuota that refuses the pods"
         );
         Self::new(POD_REFUSED.to_owned(), Duration::ZERO, POD_REFUSED, description)
     }
@@ -102,8 +103,9 @@ impl Obstacle {
             }
         };
         let description = format!(
-            "{consequence}, because {cause}. To skip the preflight, which may take the member down, run `kubectl -n \
-             {} annotate --overwrite etcd {} {SKIP_PREFLIGHT}={}`",
+            "{consequence}, because {cause}. To skip the preflight (the test of the new template in a separate \
+             pod), at the risk of taking the member down, run `kubectl -n {} annotate --overwrite etcd {} \
+             {SKIP_PREFLIGHT}={}`",
             etcd.namespace_any(),
             etcd.name_any(),
             etcd.metadata.generation.unwrap_or_default()
@@ -122,7 +124,7 @@ impl Obstacle {
         let (cause, grace_period) = match progress {
             Progress::Blocked { description, .. } => (description.as_str(), FAULT_GRACE_PERIOD),
             _ => (
-                "etcd hasn't converted its data for the earlier version",
+                "etcd hasn't converted its data for the earlier version yet",
                 RESTART_TIMEOUT,
             ),
         };

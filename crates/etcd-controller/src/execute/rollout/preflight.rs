@@ -187,5 +187,8 @@ async fn start(client: &Client, etcd: &Etcd, candidates: Vec<Pod>) -> Result<Ver
 }
 
 fn refused(refusal: &str) -> String {
-    format!("the preflight pod is refused ({refusal}): make room for it in the quota or policy")
+    format!(
+        "the preflight pod is refused ({refusal}): change the ResourceQuota or admission policy so that it allows \
+         this additional pod"
+    )
 }

@@ -92,7 +92,7 @@ fn describe(state: &State, set: &StatefulSet) -> Option<Rollback> {
         } => {
             let message = format!(
                 "the change can't be rolled back, because {obstacle}. The change failed because {}. Correct the \
-                 spec, or remove either cause",
+                 spec, or fix what made the change fail or what prevents the rollback",
                 failure.description
             );
             (RollbackState::Impossible, failure, message)
@@ -277,7 +277,7 @@ pub(super) async fn withhold(
             .await?
             .is_none()
     {
-        info!("withholding a change that failed its preflight");
+        info!("keeping the previous pod template, because the new one failed its test in the preflight pod");
         live.advance(ctx, etcd, record, Event::PreflightFails(Box::new(wanted)))
             .await?;
     }

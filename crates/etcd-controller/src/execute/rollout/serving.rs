@@ -159,7 +159,7 @@ async fn announce(ctx: StepContext<'_>, etcd: &Etcd, member: &Member) -> Result<
         etcd,
         &member.name,
         &announcement,
-        "announce the replacement of a pod",
+        "record that a member's pod is about to be replaced",
     )
     .await?;
     let records = decoded(read_records(ctx.client(), etcd, ctx.member_objects(etcd)).await?);
@@ -181,7 +181,7 @@ async fn transfer_leadership(
     Ok(match steward {
         Some(steward) => {
             let transferred = stewards.move_leader(&steward.target).await?;
-            format!("all members serve, and {} leads now", transferred.leader)
+            format!("all members serve, and member {} leads now", transferred.leader)
         }
         None => "all members serve".to_owned(),
     })
@@ -201,7 +201,7 @@ pub(super) async fn replace(
     if delete_unchanged(&context.client, pod).await? {
         let name = pod.name_any();
         info!(pod = name, why, "replacing an outdated pod");
-        let note = format!("replacing pod {name}, which is outdated: {why}");
+        let note = format!("replacing pod {name}, which is outdated. It is replaced now because {why}");
         let events = context.events.related_to(pod.object_ref(&()));
         events.normal(etcd, "Update", "PodReplaced", note).await;
     }

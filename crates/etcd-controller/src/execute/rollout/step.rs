@@ -165,7 +165,7 @@ fn wait_for(
     other: &Member,
     has_asked_steward: bool,
 ) -> Result<Attempt, ValidateError> {
-    info!(member = other.name, health = ?other.health, "the rollout is waiting for a member");
+    info!(member = other.name, health = ?other.health, "the rollout is waiting for a member to become healthy");
     // A deferred update isn't blocked. It only has to notice when a member gets stuck, and replace that pod.
     if due(cluster.etcd, &cluster.set, clock::now())? != Due::Now {
         let may_get_stuck = cluster

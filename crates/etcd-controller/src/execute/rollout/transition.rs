@@ -111,7 +111,7 @@ impl Live {
         record: &LastServed,
         wanted: &Setup,
     ) -> Result<(), ReconcileError> {
-        info!("applying a change that was withheld");
+        info!("applying a change that was held back until its preflight pod passed or was skipped");
         let mut with_settings = self.config.clone();
         wanted.add_settings(&mut with_settings, &self.set)?;
         rewrite_config(ctx, etcd, &self.config, with_settings.clone()).await?;

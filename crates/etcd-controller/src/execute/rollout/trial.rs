@@ -96,10 +96,10 @@ fn judge(progress: Option<SnapshotProgress>, are_ready: bool, is_time_up: bool) 
         _ if !is_time_up => return Proof::Pending,
         // A large database takes its time. `BackupReady` has its own limit.
         Some(SnapshotProgress::Running) if are_ready => return Proof::Pending,
-        Some(SnapshotProgress::Running) => "the backups fail".to_owned(),
+        Some(SnapshotProgress::Running) => "the backups are failing".to_owned(),
         Some(SnapshotProgress::Failed(cause)) => cause,
     };
-    Proof::Failed(format!("the new stewards have stored no snapshot: {cause}"))
+    Proof::Failed(format!("the updated stewards haven't stored a snapshot: {cause}"))
 }
 
 /// Observes how the earlier setup does after an update was rolled back. All members have served with it since `since`.
@@ -131,14 +131,14 @@ pub(super) async fn compare(
 /// Halts the update for all clusters, because of this `failure` of the Etcd.
 pub(super) async fn halt(ctx: StepContext<'_>, etcd: &Etcd, failure: &str) -> Result<(), RequestError> {
     let cause = format!(
-        "it has failed on {}/{}, where {failure}",
+        "the update failed on Etcd {}/{}, because {failure}",
         etcd.namespace_any(),
         etcd.name_any()
     );
     warn!(cause, "halting the update of Druid");
     let note = format!(
-        "the update of Druid is halted: {cause}. Install other images, or run `kubectl -n {} delete configmap \
-         {UPDATE_HALT}` to resume the update",
+        "the update of Druid is halted: {cause}. Install a version of Druid with other images, or run `kubectl -n \
+         {} delete configmap {UPDATE_HALT}` to resume the update",
         ctx.operator.namespace
     );
     let update = update_id(&ctx.config.images);

@@ -26,7 +26,12 @@ pub(super) async fn take_over_fields<K: Child>(context: &Context, wanted: &K) ->
     ownership(&live, wanted)?;
     let api = Api::<K>::namespaced(context.client.clone(), &wanted.namespace_any());
     let (name, manager) = (wanted.name_any(), context.applier.manager());
-    let failed = || request_error(format!("adopt the fields of {}", kind_and_name(wanted)));
+    let failed = || {
+        request_error(format!(
+            "take over the managed fields of {}",
+            kind_and_name(wanted)
+        ))
+    };
     if live.managed_fields().is_empty() {
         // Any apply makes the API server record a manager for all existing fields.
         let nothing =
@@ -64,7 +69,7 @@ async fn set_managers<K: Child>(
     entries: &[ManagedFieldsEntry],
 ) -> Result<(), ChildError> {
     let fields = json!({"metadata": {"resourceVersion": live.resource_version(), "managedFields": entries}});
-    let action = format!("adopt the fields of {}", kind_and_name(live));
+    let action = format!("take over the managed fields of {}", kind_and_name(live));
     Ok(patch(&context.client, live, &fields, &action).await?)
 }
 

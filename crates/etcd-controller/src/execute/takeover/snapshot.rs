@@ -91,7 +91,7 @@ pub(super) async fn before_hand_back(ctx: StepContext<'_>, etcd: &Etcd) -> Resul
                 ctx.client(),
                 &config,
                 &json!({"data": files}),
-                "switch the stewards to gzip",
+                "switch the compression of snapshots to gzip",
             )
             .await?;
             refresh_mounts(ctx.client(), etcd, .., Change::Updated).await;

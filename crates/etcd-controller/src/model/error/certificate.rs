@@ -10,7 +10,7 @@ use crate::{model::ownership::NotOwned, pki::PkiError};
 pub enum CertificateError {
     #[error(transparent)]
     Pki(#[from] PkiError),
-    #[error("{action} Secret {name}: {source}")]
+    #[error("failed to {action} Secret {name}: {source}")]
     Secret {
         /// The verb for the message, such as "read".
         action: &'static str,
@@ -22,10 +22,15 @@ pub enum CertificateError {
     Apply(#[from] ApplyError),
     #[error(transparent)]
     NotOwned(#[from] NotOwned),
-    #[error("the spec names an issuer of cert-manager, which isn't installed")]
+    #[error(
+        "the spec names a cert-manager issuer, but cert-manager isn't installed: install it, or use another \
+         source of certificates"
+    )]
     NoCertManager,
     /// cert-manager hasn't issued the Certificate of this name yet.
-    #[error("cert-manager hasn't issued {0} yet. If this takes long, check the Certificate of that name")]
+    #[error(
+        "cert-manager hasn't issued Certificate {0} yet. If this takes long, check the status of that Certificate"
+    )]
     Pending(String),
     #[error(transparent)]
     Request(#[from] RequestError),

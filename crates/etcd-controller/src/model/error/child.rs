@@ -22,7 +22,7 @@ pub enum ChildError {
     )]
     UnpreparedAccount(String),
     /// An earlier Etcd's object of the same name still has finalizers.
-    #[error("the earlier {0} is still being deleted")]
+    #[error("waiting for the previous {0} to be deleted before creating the new one")]
     PredecessorLeft(String),
     /// The pods are those of an unknown program.
     #[error(

@@ -45,8 +45,8 @@ pub enum ValidateError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     #[error(
-        "spec.etcd.quota: the database of {member} is {size}, and with a quota of {quota} etcd would refuse all \
-         writes: set a larger quota, or defragment the members first if that frees enough"
+        "spec.etcd.quota: the database of member {member} is {size}, and with a quota of {quota} etcd would \
+         refuse all writes: set a larger quota, or defragment the members first if that frees enough space"
     )]
     QuotaTooLow {
         quota: String,
@@ -62,17 +62,18 @@ pub enum ValidateError {
     /// Snapshots of the new cluster would hide those of the source from its own restores, and retention may delete
     /// them.
     #[error(
-        "spec.backup.store is the same place as spec.restoreFrom.store, which must only be read: give \
-         spec.backup.store a new prefix; or, to continue from the newest backups there, remove spec.restoreFrom"
+        "spec.backup.store is the same place as spec.restoreFrom.store, which Druid must not write to: give \
+         spec.backup.store a new prefix. To continue from the newest backups in that store instead, remove \
+         spec.restoreFrom"
     )]
     SourceIsOwnStore,
     #[error(transparent)]
     StewardOutdated(#[from] OutdatedSteward),
     /// Members that have started to form a cluster can't be left out of it.
     #[error(
-        "spec.replicas: the cluster is still forming with {running} members, and {replicas} of them may never reach \
-         a majority: set replicas to {running}, and scale in when the cluster is serving; or, if it can't form, set \
-         replicas to 0, and then to {replicas}"
+        "spec.replicas: the cluster is still forming with {running} members, and with only {replicas} it may \
+         never reach a majority: set replicas to {running}, and scale in when the cluster is serving. If the \
+         cluster can't form, set replicas to 0, and then to {replicas}"
     )]
     NotFormed { replicas: u32, running: u32 },
     #[error("spec.etcd.extraOptions.{name}: {source}")]
@@ -90,8 +91,8 @@ pub enum ValidateError {
     #[error("spec.maintenance.replaceLostVolumesAfter: {0}")]
     ReplaceLostVolumesAfter(api::duration::InvalidDuration),
     #[error(
-        "spec.storageCapacity: the database of {member} is {size}, and doesn't fit on smaller volumes together with \
-         etcd's write-ahead log: set at least {needed}, or delete data and defragment the members"
+        "spec.storageCapacity: the database of member {member} is {size}, and doesn't fit on smaller volumes \
+         together with etcd's write-ahead log: set at least {needed}, or delete data and defragment the members"
     )]
     VolumeTooSmall {
         member: String,

@@ -42,7 +42,7 @@ pub(crate) fn check(options: &Map<String, Value>, spec: &EtcdSpec) -> Result<(),
     if let Some(file) = files.find(|file| !may_exist(Path::new(file), spec)) {
         let rule = format!(
             "names {file}, which etcd's container doesn't contain: mount the file with spec.etcd.volumeMounts. If \
-             an image or a webhook adds the file, set spec.etcd.image"
+             an image or a webhook adds the file, set spec.etcd.image, which turns this check off"
         );
         return refuse("auth-token", rule);
     }

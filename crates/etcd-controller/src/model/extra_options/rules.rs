@@ -126,7 +126,7 @@ fn check_text(name: &str, text: &str, options: &Options) -> Result<(), String> {
             )?;
             require(
                 !options.contains_key("cipher-suites"),
-                "allows no cipher-suites with TLS1.3",
+                "can't be TLS1.3 while cipher-suites is set",
             )
         }
         "tls-min-version" | "tls-max-version" => one_of(text, &["TLS1.2", "TLS1.3"]),
@@ -276,6 +276,6 @@ fn check_lease_checkpoints(options: &Options) -> Result<(), String> {
     );
     require(
         !persists || is_on("LeaseCheckpoint", "experimental-enable-lease-checkpoint"),
-        "persists lease checkpoints without enabling them",
+        "persists lease checkpoints, which requires enabling lease checkpoints too",
     )
 }

@@ -79,7 +79,7 @@ pub(super) fn finding(
     }
     if report.is_some_and(is_drained) {
         return Some(Finding::Delay(format!(
-            "{name} gets no client traffic while it is being defragmented or removed"
+            "pod {name} gets no client traffic while its member is being defragmented or removed"
         )));
     }
     let initialized = report.and_then(|report| find_condition(&report.conditions, reason::INITIALIZED));
@@ -95,7 +95,7 @@ pub(super) fn finding(
             code: member_fault::ETCD_FAILING,
             cause: crashes.cause.clone().into(),
             description: format!(
-                "the etcd of {name} crashes at each start, with {}",
+                "etcd in pod {name} crashes at each start, with {}",
                 excerpt(&crashes.message)
             ),
         }));
@@ -107,24 +107,27 @@ pub(super) fn finding(
         )
     });
     if !is_failing && report.is_some_and(is_restoring) {
-        return Some(Finding::Delay(format!("the data of {name} is being restored")));
+        return Some(Finding::Delay(format!(
+            "the data of pod {name} is being restored"
+        )));
     }
     if report.is_some_and(|report| report.alarms.contains(&Alarm::Corrupt)) {
         return Some(Finding::fault(Blockage {
             code: member_fault::MEMBER_NOT_SERVING,
             description: format!(
-                "etcd has raised the alarm CORRUPT for {name}: replace the member, and disarm the alarm"
+                "etcd has raised the alarm CORRUPT for the member in pod {name}: replace the member, and disarm \
+                 the alarm"
             ),
         }));
     }
     if circumstances.hibernates && STARTING.contains(&why) {
         return Some(Finding::Delay(format!(
-            "{name} is stopped for the final snapshot"
+            "etcd in pod {name} is stopped for the final snapshot"
         )));
     }
     let progress = last_progress(pod, report, why, circumstances);
     if progress.is_some() && !has_lasted(progress, GRACE_PERIOD, now) {
-        return Some(Finding::Delay(format!("{name} is starting")));
+        return Some(Finding::Delay(format!("etcd in pod {name} is starting")));
     }
     Some(match cause {
         Some(cause) => of_condition(&name, cause),
@@ -132,8 +135,8 @@ pub(super) fn finding(
             cause: Cause::default(),
             code: member_fault::MEMBER_NOT_SERVING,
             description: format!(
-                "the steward of {name} doesn't report the member's state: see its log, and check that it reaches the \
-                 API server"
+                "the steward in pod {name} doesn't report the member's state: see the log of the container \
+                 etcd-steward, and check that it can reach the API server"
             ),
         }),
     })
@@ -169,7 +172,7 @@ fn of_condition(name: &str, condition: &Condition) -> Finding {
     let fault = |code, remedy: &str| Fault {
         code,
         cause: condition.cause(),
-        description: format!("{name} doesn't serve ({why}): {message}{remedy}"),
+        description: format!("etcd in pod {name} doesn't serve ({why}): {message}{remedy}"),
     };
     match why {
         // The messages have figures of progress, which would change the status each time.
@@ -177,12 +180,12 @@ fn of_condition(name: &str, condition: &Condition) -> Finding {
         | reason::LEARNER
         | reason::RECOVERING
         | reason::SCALED_IN
-        | reason::CONFIG_OUTDATED => Finding::Delay(format!("{name} doesn't serve yet ({why})")),
+        | reason::CONFIG_OUTDATED => Finding::Delay(format!("etcd in pod {name} doesn't serve yet ({why})")),
         reason::NOT_SERVING => Finding::Fault(fault(member_fault::ETCD_FAILING, "")),
         // The data is intact, so this is no lost member, and nobody is advised to recover the cluster.
         reason::VOLUME_UNWRITABLE => Finding::Fault(fault(
             member_fault::ETCD_FAILING,
-            "; for a full volume, raise spec.storageCapacity",
+            "; if the volume is full, raise spec.storageCapacity",
         )),
         reason::NO_LEADER
         | reason::NO_QUORUM

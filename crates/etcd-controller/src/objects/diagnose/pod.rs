@@ -50,7 +50,7 @@ pub(super) fn overdue_termination(pod: &Pod, now: Timestamp) -> Option<Blockage>
         let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
         let remedy = match pod.finalizers() {
             [] => format!(
-                "bring its node {} back, or delete the Node if it is gone for good",
+                "bring its node {} back, or delete the Node object if the machine is gone for good",
                 node.unwrap_or_default()
             ),
             finalizers => format!("get its finalizers removed ({})", finalizers.join(", ")),

@@ -89,23 +89,25 @@ impl fmt::Display for PodFault {
         let pod = &self.pod;
         match &self.kind {
             FaultKind::Unschedulable { misfit, words } => {
-                write!(f, "pod {pod} fits on no node ({words})")?;
+                write!(f, "pod {pod} can't be scheduled on any node ({words})")?;
                 let remedy = misfit.cause().and_then(|cause| cause.remedy_for_scheduling());
                 remedy.map_or(Ok(()), |remedy| write!(f, ": {remedy}"))
             }
             FaultKind::VolumeNotBound { claim, words } => write!(
                 f,
-                "PersistentVolumeClaim {claim} gets no volume ({words}): correct its class or size in the spec, or check the \
-                 storage class and its provisioner"
+                "PersistentVolumeClaim {claim} can't be bound to a volume ({words}): correct spec.storageClass or \
+                 spec.storageCapacity, or check the StorageClass and its provisioner"
             ),
             FaultKind::NodeNotReady { node } => write!(
                 f,
-                "node {node} of pod {pod} isn't ready: bring it back, or delete the Node if it is gone for good"
+                "node {node} of pod {pod} isn't ready: bring the node back, or delete the Node object if the \
+                 machine is gone for good"
             ),
             FaultKind::NotStarted { words, .. } => write!(f, "the kubelet can't run pod {pod} ({words})"),
             FaultKind::ImageNotPulled { image, words } => write!(
                 f,
-                "pod {pod} can't pull image {image} ({words}): correct the image, or the access to its registry"
+                "pod {pod} can't pull image {image} ({words}): correct the image name, or check the pull secrets \
+                 and the access to the registry"
             ),
             FaultKind::OutOfMemory { container } => {
                 write!(
@@ -124,7 +126,8 @@ impl fmt::Display for PodFault {
                     .unwrap_or_default();
                 write!(
                     f,
-                    "container {container} of pod {pod} exits with code {code}{words}: see its log, and correct its image or settings"
+                    "container {container} of pod {pod} exits with code {code}{words}: see the container's log, \
+                     and correct its image or settings"
                 )
             }
         }

@@ -109,7 +109,7 @@ async fn replace_record(
         .await;
     written
         .map(drop)
-        .map_err(request_error("record the protected Secrets"))
+        .map_err(request_error("write status.protectedSecrets"))
 }
 
 /// Removes the finalizer from those of the Secrets that no Etcd of any class names.

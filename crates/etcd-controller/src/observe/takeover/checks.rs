@@ -88,7 +88,8 @@ impl Situation {
         messages_if([
             (
                 etcd.is_watched_by_etcd_druid(self.now),
-                "etcd-druid has written the status within the last 45 seconds: scale etcd-druid to 0",
+                "etcd-druid has written the status within the last 45 seconds, so it seems to be running: scale \
+                 etcd-druid to 0",
             ),
             (
                 is_suspended(etcd),
@@ -128,7 +129,8 @@ impl Situation {
             ),
             (
                 template_version(set) > Some(ETCD_3_5),
-                "the members run a newer etcd than 3.5: move the data with a backup",
+                "the members run a newer etcd than 3.5, which Druid can't take over: restore a backup into a new \
+                 Etcd instead",
             ),
             (
                 record.upgrades && !self.may_upgrade,
@@ -179,8 +181,8 @@ impl Situation {
             ),
             (
                 replicas(set) == 0 && self.has_zstd_chain,
-                "etcd-backup-restore can't read the last snapshot, which is compressed with zstd: wake the cluster up, so that it \
-                 stores another",
+                "etcd-backup-restore can't read the last snapshot, which is compressed with zstd: wake the \
+                 cluster up, so that it stores a snapshot without zstd",
             ),
             (
                 replicas(set) > 0
@@ -200,7 +202,8 @@ impl Situation {
             (
                 client.is_some_and(|tls| tls.tls_ca_secret_ref.is_none())
                     || peer.is_some_and(|tls| tls.tls_ca_secret_ref.is_none()),
-                "etcd-druid issues no certificates: name Secrets in the spec",
+                "etcd-druid issues no certificates: reference your own Secrets in spec.etcd.clientUrlTls and \
+                 peerUrlTls",
             ),
         ]);
         obstacles.extend(changed_fields(etcd, set, record));
@@ -215,11 +218,12 @@ pub(crate) fn unusable_images(etcd: &Etcd, record: &Record) -> Vec<String> {
     messages_if([
         (
             own.is_some_and(|image| minor_version(image) != Some(ETCD_3_5)),
-            "spec.etcd.image is neither etcd-wrapper nor etcd 3.5: remove it",
+            "spec.etcd.image is neither etcd-wrapper nor etcd 3.5: remove the field",
         ),
         (
             steward.is_some() && steward == image_of(&record.template, SIDECAR),
-            "spec.backup.image is etcd-backup-restore under another name: remove it",
+            "spec.backup.image is etcd-backup-restore under another name, which can't run as Druid's sidecar: \
+             remove the field",
         ),
     ])
 }
@@ -253,7 +257,7 @@ pub(crate) fn changed_fields(etcd: &Etcd, set: &StatefulSet, record: &Record) ->
     ]);
     (replicas(set) > 0 && !fields.is_empty()).then(|| {
         format!(
-            "etcd-druid's pods wouldn't include the change of {}: revert it",
+            "etcd-druid's pods wouldn't include the change of {} since the takeover: revert that change",
             fields.join(", ")
         )
     })
@@ -269,7 +273,7 @@ pub(crate) fn differences(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Ve
         ),
         (
             replicas(set) == 2,
-            "two members have no quorum while a pod is replaced",
+            "a cluster of two members has no quorum while a pod is replaced",
         ),
         (record.upgrades, "etcd is upgraded to 3.5"),
         (
@@ -278,7 +282,7 @@ pub(crate) fn differences(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Ve
         ),
         (
             spec.backup.store.is_none(),
-            "there is no store, so no snapshot is taken first",
+            "there is no store for backups, so no snapshot is taken before the takeover",
         ),
         (true, "the container backup-restore becomes etcd-steward"),
         (
@@ -288,7 +292,8 @@ pub(crate) fn differences(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Ve
         (
             true,
             &format!(
-                "port {} needs a client certificate (but see anonymousSnapshots), and the sidecar's metrics are on port {}",
+                "port {} needs a client certificate (except for full snapshots, if the etcd-controller's setting \
+                 anonymousSnapshots is on), and the sidecar's metrics are on port {}",
                 spec.backup.port(),
                 port::STEWARD_HEALTH
             ),

@@ -69,8 +69,8 @@ pub(crate) fn decide(etcd: &Etcd, seen: &Situation) -> Decision {
         (None, None) if wants_hand_back && !is_complete(etcd) => left_alone(),
         (Some(set), Some(record)) if wants_hand_back => before_hand_back(etcd, seen, set, record),
         (Some(_), None) if wants_hand_back => {
-            let message = "the cluster was never managed by etcd-druid, or no longer runs etcd 3.5: move the data \
-                 with a backup";
+            let message = "the cluster was never managed by etcd-druid, or no longer runs etcd 3.5, so it can't \
+                be handed back: move the data with a backup";
             (
                 Stage::Own,
                 Some(condition(True, reason::HAND_BACK_BLOCKED, message)),
@@ -137,7 +137,7 @@ fn before_takeover(etcd: &Etcd, seen: &Situation, set: &StatefulSet) -> Decision
     if etcd.wanted_operator() == Some(Operator::Druid) {
         return switching(seen, set, record, true);
     }
-    let message = format!("the label {OPERATOR_LABEL}=druid starts the takeover. {differences}");
+    let message = format!("to start the takeover, set the label {OPERATOR_LABEL}=druid. {differences}");
     (
         Stage::Watched(RESYNC_INTERVAL),
         Some(condition(False, reason::POSSIBLE, &message)),
@@ -215,7 +215,7 @@ fn left_alone() -> Decision {
         Some(condition(
             False,
             reason::HANDED_BACK,
-            "the cluster is left to etcd-druid",
+            "Druid leaves this cluster to etcd-druid",
         )),
     )
 }

@@ -119,7 +119,7 @@ impl<'a> ClientPort<'a> {
             if !allows_certificates(context, etcd) {
                 return Err(Fault::new(
                     policy_met::REFUSED,
-                    "the policy refuses the certificates of the Etcd",
+                    "Druid's restricted profile refuses the certificate settings of the Etcd",
                 ));
             }
             Signer::Issuer(issuer)

@@ -111,16 +111,16 @@ impl<'a> Secrets<'a> {
     ) -> Result<Option<String>, Fault> {
         let (name, username, etcd) = (user.name_any(), user.username(), self.etcd);
         if !user.has_password() && !serves_managed_clients(etcd) {
-            let cause = "credentials of the type Certificate need managed or issuerRef in spec.etcd.clientUrlTls of the \
-                         Etcd: set one of them, or use a password";
+            let cause = "credentials of the type Certificate need the field managed or issuerRef in \
+                spec.etcd.clientUrlTls of the Etcd: set one of them, or use a password";
             return Err(Fault::new(user_ready::NO_ISSUER, cause));
         }
         let mut authority = None;
         if user.spec.credentials == Some(UserCredentials::Authority) && is_allowed {
             let port = self.port.as_ref().map_err(Fault::clone)?;
             authority = Some(port.as_ref().and_then(ClientPort::authority).ok_or_else(|| {
-                let cause = "credentials of the type Authority need managed in spec.etcd.clientUrlTls of the Etcd: only then \
-                             does Druid have the key of the CA";
+                let cause = "credentials of the type Authority need the field spec.etcd.clientUrlTls.managed in \
+                    the Etcd, because Druid only has the private key of a CA that it manages";
                 Fault::new(user_ready::NO_ISSUER, cause)
             })?);
         }

@@ -100,12 +100,14 @@ pub(super) async fn report(
         Ok(access) if access.needs_certificate => (
             ConditionStatus::True,
             condition::GRANTED,
-            format!("Secret {secret} gives access, together with a client certificate of your own CA"),
+            format!(
+                "Secret {secret} gives access to etcd, but clients also need a certificate signed by your own CA"
+            ),
         ),
         Ok(_) => (
             ConditionStatus::True,
             condition::GRANTED,
-            format!("Secret {secret} gives access"),
+            format!("Secret {secret} gives access to etcd"),
         ),
     };
     let previous = user.status.as_ref().map_or(&[][..], |status| &status.conditions);

@@ -103,7 +103,7 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
         )
     } else {
         let expiry = Timestamp::from_second(first_expiry).unwrap_or(Timestamp::MAX);
-        let message = format!("all certificates are valid, and the first one expires at {expiry}");
+        let message = format!("all certificates are valid, and the earliest one expires at {expiry}");
         Condition::new(condition::TYPE, ConditionStatus::True, condition::VALID, message)
     };
     let previous = etcd.status.as_ref().map_or(&[][..], |status| &status.conditions);

@@ -171,7 +171,7 @@ fn assess(answers: &[Answer]) -> Hold {
         .filter_map(|answer| Some((answer, answer.response.as_ref().err()?)));
     if let Some((_, error)) = errors.find(|(answer, _)| answer.may_serve) {
         return Hold::Failed(format!(
-            "an etcd that may accept writes can't be stopped: {}",
+            "failed to stop etcd on a member that may still accept writes: {}",
             error_chain(error)
         ));
     }

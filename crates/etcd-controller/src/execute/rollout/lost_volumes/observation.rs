@@ -103,7 +103,7 @@ async fn has_node(client: &Client, volume: &PersistentVolume) -> Result<bool, Re
         };
         let one = ListParams::default().labels_from(&selector).limit(1);
         let found = nodes.list_metadata(&one).await;
-        let found = found.map_err(request_error("look for the node of a volume"))?;
+        let found = found.map_err(request_error("list the nodes that can mount a volume"))?;
         if !found.items.is_empty() {
             return Ok(true);
         }

@@ -56,14 +56,17 @@ pub(super) async fn obstacle(
         return Ok(None);
     };
     if let Some(source) = missing_source(client, etcd, &served.template, &spec.template).await? {
-        return Ok(Some(format!("the earlier pods need {source}, which is gone")));
+        return Ok(Some(format!(
+            "the previous pod template needs {source}, which no longer exists"
+        )));
     }
     let new = successor::successor(applied, &served.template, ordinal);
     let refusal = match successor::refusal(client, applied, pod, &new).await? {
         None => refusal_of_set(client, served.in_place_of(applied)).await?,
         refusal => refusal,
     };
-    Ok(refusal.map(|refusal| format!("the API server would refuse the earlier pods ({refusal})")))
+    Ok(refusal
+        .map(|refusal| format!("the API server would refuse pods with the previous template ({refusal})")))
 }
 
 /// Tries the StatefulSet in a dry run. That creates a second one, for which a quota needn't have room.
@@ -110,7 +113,9 @@ async fn if_missing<K: Applicable>(
     name: &str,
 ) -> Result<Option<String>, RequestError> {
     let found = beside::<K>(client, etcd).get_metadata_opt(name).await;
-    let found = found.map_err(request_error("look for what the earlier pods need"))?;
+    let found = found.map_err(request_error(
+        "read an object that the previous pod template refers to",
+    ))?;
     Ok(found.is_none().then(|| format!("{} {name}", K::kind(&()))))
 }
 
@@ -176,7 +181,7 @@ pub(super) fn fit_to_data(
     let mut kept = Vec::new();
     if let Some(version) = keep_version_of_data(served, set, pods, MemberVersions::of(formed).as_ref()) {
         kept.push(format!(
-            "The members stay on etcd {version}, whose data they have"
+            "The members stay on etcd {version}, because their data has already been converted to that version"
         ));
     }
     let quota_of = |setup: &Setup| setup.settings.etcd.get(QUOTA)?.as_u64();
@@ -191,7 +196,7 @@ pub(super) fn fit_to_data(
             .etcd
             .insert(QUOTA.to_owned(), Value::from(applied));
         kept.push(format!(
-            "The quota stays at {}, which the database may need",
+            "The quota stays at {}, because the database may have outgrown the previous quota",
             quantity::from_bytes(applied).0
         ));
     }

@@ -131,7 +131,7 @@ impl<'a> Suspect<'a> {
             let name = self.record.name_any();
             return Some(Failure {
                 description: format!(
-                    "the etcd of {name} crashes at each start, with {}",
+                    "etcd on member {name} crashes at each start, with {}",
                     crashes.message
                 ),
                 cause: crashes.cause.clone().into(),
@@ -203,7 +203,7 @@ impl<'a> Suspect<'a> {
         let lasted = now.duration_since(since?.max(self.changed_at));
         (lasted.is_positive() && lasted.unsigned_abs() >= timeout).then(|| {
             format!(
-                "{} hasn't come back within {} minutes: {cause}",
+                "member {} hasn't come back within {} minutes: {cause}",
                 self.record.name_any(),
                 timeout.as_secs() / 60
             )
