@@ -143,7 +143,8 @@ impl Tenant {
             .apply::<ServiceAccount>(&object("v1", "ServiceAccount", "deployer"))
             .await?;
         self.ns.apply::<Etcd>(&ordinary_etcd("deployer", store)).await?;
-        self.expect_no_compaction("deployer", "no Job uses it").await?;
+        self.expect_no_compaction("deployer", "doesn't run Jobs with it")
+            .await?;
         self.expect_refusal("deployer", "NotOurs", "ServiceAccount deployer")
             .await
     }

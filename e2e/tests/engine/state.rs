@@ -359,6 +359,6 @@ fn a_delta_that_is_replaced_between_the_passes_fails_the_restore() {
         ..common::options(&dir.path().join("data"))
     };
     let error = restore(&chain, &options, &mut |_| ControlFlow::Continue(())).unwrap_err();
-    assert_eq!(error.to_string(), "second read of Incr failed");
+    assert_eq!(error.to_string(), "failed to reread Incr");
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }

@@ -216,7 +216,7 @@ async fn a_cluster_with_tls_is_inspected_restored_and_hibernated() -> Result<()>
         wait_for_line(&mut watch, "t1  Updating").await?;
         drop(watch);
         ensure!(ns.pod_uids("t1").await? != before, "the pod wasn't replaced");
-        ctl.converse("rescue t1-0 --write --yes", "", 2, "serves from this volume")
+        ctl.converse("rescue t1-0 --write --yes", "", 2, "is serving from this volume")
             .await?;
 
         ctl.converse("hibernate t1", "y\n", 0, "is hibernated").await?;
@@ -292,7 +292,7 @@ async fn members_are_promoted_replaced_and_recovered() -> Result<()> {
             .await?;
         ctl.converse("replace t1-1 --yes", "", 2, "no quorum").await?;
         ctl.prints("backups list t1", "Incr-").await?;
-        ctl.converse("recover t1", "backup\n", 2, "t1-1 has later ones")
+        ctl.converse("recover t1", "backup\n", 2, "t1-1 contains later writes")
             .await?;
         ctl.converse("recover t1", "t1-1\nt1\n", 0, "Succeeded").await?;
         ctl.prints(

@@ -62,18 +62,18 @@ edits:
 # --- ports ------------------------------------------------------------------------------------------------
 - edit: {spec: {etcd: {clientPort: 3379}}}
   field: spec.etcd.clientPort
-  advice: set replicas to 0, change the port when all pods are gone, and set replicas back
+  advice: set replicas to 0, change the port when all pods are gone, and then scale up again
   instead: [{spec: {etcd: {clientPort: 2379}}}]
 - with: {spec: {etcd: {clientPort: 3379}}}
   edit: {spec: {etcd: {clientPort: null}}}
   field: spec.etcd.clientPort
-  advice: set replicas to 0, change the port when all pods are gone, and set replicas back
+  advice: set replicas to 0, change the port when all pods are gone, and then scale up again
 - edit: {spec: {etcd: {wrapperPort: 9096}}}
   field: spec.etcd.wrapperPort
-  advice: set replicas to 0, change the port when all pods are gone, and set replicas back
+  advice: set replicas to 0, change the port when all pods are gone, and then scale up again
 - edit: {spec: {backup: {port: 8443}}}
   field: spec.backup.port
-  advice: set replicas to 0, change the port when all pods are gone, and set replicas back
+  advice: set replicas to 0, change the port when all pods are gone, and then scale up again
 - edit: {spec: {replicas: 0, etcd: {clientPort: 3379}}}
   field: spec.etcd.clientPort
   advice: change the port when all pods are gone
@@ -260,7 +260,7 @@ edits:
   instead: [{spec: {backup: {fullSnapshotSchedule: "0 3 28 2 *"}}}, {spec: {backup: {fullSnapshotSchedule: "0 3 30 * *"}}}]
 - edit: {spec: {backup: {deltaSnapshotPeriod: 24h}}}
   field: spec.backup.garbageCollectionPeriod
-  advice: raise this field or lower that one
+  advice: or lower deltaSnapshotPeriod
   instead: [{spec: {backup: {deltaSnapshotPeriod: 11h}}}]
 - edit: {spec: {backup: {garbageCollectionPeriod: 1d}}}
   field: spec.backup.garbageCollectionPeriod

@@ -67,7 +67,7 @@ cases:
 - {about: a maintenance window, kind: Etcd, with: {spec: {maintenance: {timeWindow: {begin: 220000+0000, end: 010000+0000}}}}}
 - {about: a window in another time zone, kind: Etcd, with: {spec: {maintenance: {timeWindow: {begin: 220000+0100, end: 010000+0000}}}}, refused: "must be hours, minutes, seconds and the time zone UTC"}
 - {about: a wait for lost volumes, kind: Etcd, with: {spec: {maintenance: {replaceLostVolumesAfter: 30m}}}}
-- {about: no wait for lost volumes, kind: Etcd, with: {spec: {maintenance: {replaceLostVolumesAfter: 0s}}}, refused: remove the field if lost volumes must stay}
+- {about: no wait for lost volumes, kind: Etcd, with: {spec: {maintenance: {replaceLostVolumesAfter: 0s}}}, refused: to never replace lost volumes}
 - {about: a wait in days, kind: Etcd, with: {spec: {maintenance: {replaceLostVolumesAfter: 1d}}}, refused: must be a duration like 30s}
 - {about: an option of etcd, kind: Etcd, with: {spec: {etcd: {extraOptions: {max-txn-ops: "512"}}}}}
 - {about: a member name prefix, kind: Etcd, with: {spec: {memberNamePrefix: blue-1}}}
@@ -273,11 +273,11 @@ cases:
 - about: further peer URLs of a member of another Etcd
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {additionalAdvertisePeerURLs: [{memberName: other-0, urls: ["http://10.0.0.1:2380"]}]}}}
-  refused: memberName must be that of a member of this Etcd
+  refused: memberName must name a member of this Etcd
 - about: further peer URLs without the prefix
   kind: Etcd
   with: {metadata: {name: main}, spec: {memberNamePrefix: blue, etcd: {additionalAdvertisePeerURLs: [{memberName: main-0, urls: ["http://10.0.0.1:2380"]}]}}}
-  refused: memberName must be that of a member of this Etcd
+  refused: memberName must name a member of this Etcd
 - about: further peer URLs of no member
   kind: Etcd
   with: {metadata: {name: main}, spec: {etcd: {additionalAdvertisePeerURLs: [{memberName: main-x, urls: ["http://10.0.0.1:2380"]}]}}}
@@ -306,7 +306,7 @@ cases:
 - about: client URLs of another Etcd's member
   kind: Etcd
   with: {metadata: {name: other}, spec: {etcd: {additionalAdvertisedURLs: {clientURLs: *urls}}}}
-  refused: name must be that of a member of this Etcd
+  refused: name must name a member of this Etcd
 - about: client URLs without TLS for a port that has it
   kind: Etcd
   with: {metadata: {name: both}, spec: {etcd: {clientUrlTls: {managed: {}}, additionalAdvertisedURLs: {clientURLs: *urls}}}}
@@ -326,11 +326,11 @@ cases:
       volumes: [{name: more, emptyDir: {sizeLimit: 1Mi}}]
       etcd: &added {env: [{name: TZ, value: UTC}], volumeMounts: [{name: more, mountPath: /mnt/more}]}
       backup: *added
-- {about: a mount of etcd without its volume, kind: Etcd, with: {spec: {etcd: *added}}, refused: must be that of a volume in spec.volumes}
+- {about: a mount of etcd without its volume, kind: Etcd, with: {spec: {etcd: *added}}, refused: must name a volume in spec.volumes}
 - about: a mount of the steward with another volume
   kind: Etcd
   with: {spec: {volumes: [{name: other, emptyDir: {}}], backup: *added}}
-  refused: must be that of a volume in spec.volumes
+  refused: must name a volume in spec.volumes
 - about: external members that are added one by one
   kind: Etcd
   with: &external {spec: {replicas: 1, externallyManagedMemberAddresses: [192.0.2.1]}}
@@ -528,19 +528,19 @@ cases:
 - {about: a look at what could be recovered, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {}}}}}
 - {about: recovery from a survivor, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {source: Survivor, survivor: etcd-main-1, minRevision: 1000}}}}}
 - {about: recovery from an unknown source, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {source: Hope}}}}, refused: 'supported values: "Backup", "Survivor"'}
-- {about: a survivor with another source, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {source: Backup, survivor: etcd-main-1}}}}, refused: a survivor is chosen only with source Survivor}
+- {about: a survivor with another source, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {source: Backup, survivor: etcd-main-1}}}}, refused: can only be set if source is Survivor}
 - {about: a minimum without a source, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, quorumLossRecovery: {minRevision: 1000}}}}, refused: minRevision needs a source}
 - {about: a rewind, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {revision: 5}, consent: {etcdUID: u, clusterID: a, afterRevision: 5, lastRevision: 9, authRevision: 1}}}}}}
 - {about: a rewind to nowhere, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {}}}}}, refused: choose the state to rewind to}
 - {about: a rewind to two states, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {revision: 5, snapshot: s}}}}}, refused: set only one of snapshot}
 - {about: a rewind within a timeline, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {revision: 5, timeline: a1}}}}}}
-- {about: a snapshot with a timeline, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {snapshot: s, timeline: a1}}}}}, refused: a snapshot has only one timeline}
+- {about: a snapshot with a timeline, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, rewind: {to: {snapshot: s, timeline: a1}}}}}, refused: timeline can't be combined with snapshot}
 - {about: a restore of keys, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {prefix: "", at: {revision: 5}, consent: {clusterID: a, revision: 9, sourceRevision: 5, digest: d}}}}}}
 - {about: a restore of keys without a point, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {prefix: /a/, at: {}}}}}, refused: choose the state to restore the keys from}
 - {about: a restore of one key without a point, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {key: /a}}}}, refused: choose the state to restore the keys from}
 - {about: an undelete, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {objects: {namespace: shop}}}}}}
-- {about: a restore of a prefix and objects, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {prefix: /a/, objects: {namespace: shop}}}}}, refused: "set one of prefix, key and objects"}
-- {about: an exact undelete, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {objects: {namespace: shop}, exact: true}}}}, refused: exact is only for a prefix or a key}
+- {about: a restore of a prefix and objects, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {prefix: /a/, objects: {namespace: shop}}}}}, refused: "set exactly one of prefix, key and objects"}
+- {about: an exact undelete, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {objects: {namespace: shop}, exact: true}}}}, refused: exact can only be used with prefix or key}
 - {about: an undelete in one and all namespaces, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, restoreKeys: {objects: {namespace: shop, allNamespaces: true}}}}}, refused: set only one of namespace and allNamespaces}
 - {about: compaction of snapshots, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: null, onDemandSnapshotCompaction: {}}}}}
 - about: a copy without an Etcd
@@ -649,7 +649,7 @@ cases:
 - about: further names for certificates of the user
   kind: Etcd
   with: {spec: {etcd: {clientUrlTls: {tlsCASecretRef: {name: a}, serverTLSSecretRef: {name: b}, clientTLSSecretRef: {name: c}, additionalNames: [example.org]}}}}
-  refused: needs managed or issuerRef
+  refused: can only be set with managed or issuerRef
 - {about: a negative number, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: -1}}}}, refused: must be an amount like 500m}
 - {about: a negative amount, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: -5m}}}}, refused: must be an amount like 500m}
 - {about: a number above its limit, kind: EtcdCopyBackupsTask, with: {spec: {resources: {requests: {cpu: 2}, limits: {cpu: 1500m}}}}, refused: must not be larger than the limits}
@@ -698,7 +698,7 @@ cases:
   kind: Etcd
   with: {spec: {restoreFrom: {store: {provider: Local, prefix: old}, point: {revision: 7, snapshot: Full}}}}
   refused: set only one of snapshot
-- {about: a source's snapshot with a timeline, kind: Etcd, with: {spec: {restoreFrom: {store: {provider: Local, prefix: old}, point: {snapshot: s, timeline: a1}}}}, refused: a snapshot has only one timeline}
+- {about: a source's snapshot with a timeline, kind: Etcd, with: {spec: {restoreFrom: {store: {provider: Local, prefix: old}, point: {snapshot: s, timeline: a1}}}}, refused: timeline can't be combined with snapshot}
 - {about: a snapshot file, kind: Etcd, with: {spec: {restoreFrom: {store: {provider: Local, prefix: old}, file: nightly/.etcd.db}}}}
 - about: a snapshot file with a point
   kind: Etcd
@@ -719,7 +719,7 @@ cases:
 - about: an empty start beside a second store
   kind: Etcd
   with: {spec: {backup: {startEmptyIfDataLost: true, store: {provider: Local, prefix: a}, secondary: {store: {provider: Local, prefix: b}}}}}
-  refused: may still have backups
+  refused: may still contain backups
 
 # --- Etcd: pull secrets and references to members ----------------------------------
 - {about: pull secrets, kind: Etcd, with: {spec: {imagePullSecrets: [{name: registry.example}, {name: team}]}}}

@@ -68,7 +68,7 @@ async fn half_an_upload_never_counts() -> anyhow::Result<()> {
         check_chain(&rig, revision).await?;
     }
     let log = rig.members[0].steward_log();
-    ensure!(log.contains("it was removed"), "{log}");
+    ensure!(log.contains("the object was removed"), "{log}");
     Ok(())
 }
 

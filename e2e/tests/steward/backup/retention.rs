@@ -244,7 +244,7 @@ async fn a_broken_chain_is_reported_everywhere() -> anyhow::Result<()> {
     })
     .await?;
     let log = rig.members[0].steward_log();
-    ensure!(log.contains("revisions before it are missing"), "{log}");
+    ensure!(log.contains("revisions before the delta are missing"), "{log}");
     ensure!(rig.full_snapshots()?.len() == 1, "{:?}", rig.snapshots()?);
     let last = rig.put("/end/", 1).await?;
     rig.wait_until_stored(last).await?;

@@ -153,7 +153,7 @@ async fn altered_snapshots_are_refused() -> anyhow::Result<()> {
     fs::write(&forged, envelope.to_string())?;
     let refused = restore(&rig.store(), &[&with_keys])?;
     ensure!(
-        refused.0 == DAMAGED && refused.1.contains("isn't what was signed with key \"2026-01\""),
+        refused.0 == DAMAGED && refused.1.contains("after it was signed with key \"2026-01\""),
         "{refused:?}"
     );
     // Without a manifest, which may only be late, nothing is restored either.

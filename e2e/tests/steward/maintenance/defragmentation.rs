@@ -133,7 +133,7 @@ async fn a_threshold_does_not_keep_a_full_database_from_being_defragmented() -> 
     let rig = full_cluster(Setup::without_backups(1, "3.6"), 12).await?;
     let member = &rig.members[0];
     rig.wait_until("the steward has given up", async || {
-        ensure!(member.steward_log().contains("no room could be made"));
+        ensure!(member.steward_log().contains("failed to free enough space"));
         Ok(())
     })
     .await?;

@@ -251,7 +251,7 @@ async fn a_promotion_is_confirmed_by_all_members() -> anyhow::Result<()> {
     rig.start_all()?;
     rig.wait_until("the promotion is logged as complete", async || {
         let log = rig.members[1].steward_log();
-        ensure!(log.contains("this member is a voter, as its own etcd"), "not yet");
+        ensure!(log.contains("the promotion is confirmed"), "not yet");
         Ok(())
     })
     .await?;

@@ -43,7 +43,10 @@ async fn the_leadership_of_a_single_member_is_not_moved() -> anyhow::Result<()> 
     let rig = Rig::start(Setup::without_backups(1, "3.6")).await?;
     let refused = rig.members[0].move_leader().await?;
     let status = refused.err().context("it has moved")?;
-    ensure!(status.message().contains("no other member votes"), "{status:?}");
+    ensure!(
+        status.message().contains("no other member is a serving voter"),
+        "{status:?}"
+    );
     rig.put("/key/", 1).await?;
     Ok(())
 }

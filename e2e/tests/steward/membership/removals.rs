@@ -47,7 +47,12 @@ async fn a_leader_hands_over_before_it_leaves() -> anyhow::Result<()> {
         .await?
         .err()
         .context("it was removed")?;
-    ensure!(refused.message().contains("ask for a quorum"), "{refused:?}");
+    ensure!(
+        refused
+            .message()
+            .contains("confirm that the cluster has a quorum"),
+        "{refused:?}"
+    );
     rig.members[1].start()?;
     rig.wait_until("the other one can be removed", async || {
         rig.members[0].remove_member("t1-1").await??;

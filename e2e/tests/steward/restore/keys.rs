@@ -297,7 +297,7 @@ async fn a_restore_of_the_cluster_ends_the_consent() -> anyhow::Result<()> {
     expect_refusal(
         &rig.members[0],
         &in_timeline_of(&later),
-        "its history begins after",
+        "its history is compacted, and begins after",
     )
     .await
 }

@@ -234,9 +234,9 @@ fn keys_are_put_back_only_with_consent_and_overwriting_can_be_undone() -> Result
     let undo = printed
         .lines()
         .last()
-        .and_then(|line| line.split_once(" puts"))
+        .and_then(|line| line.split_once(" again with "))
         .context("no way to undo")?
-        .0;
+        .1;
     cluster.run(
         &[
             &["keys", "restore", "/", "--yes"],

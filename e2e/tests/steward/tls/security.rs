@@ -147,7 +147,7 @@ async fn all_calls(channel: &Channel) -> Vec<CallResult> {
     let moved = members.move_leader(MoveLeaderRequest {}).await;
     // The only member has nobody to hand over to. That this is the reason shows that the caller has the right.
     let has_no_successor =
-        matches!(&moved, Err(status) if status.message().contains("no other member votes"));
+        matches!(&moved, Err(status) if status.message().contains("no other member is a serving voter"));
     answers.push(if has_no_successor {
         ("MoveLeader", Ok(()))
     } else {

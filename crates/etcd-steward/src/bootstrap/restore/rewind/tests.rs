@@ -61,7 +61,7 @@ async fn states_that_the_backups_lack_are_refused() {
     let volume = tempfile::tempdir().unwrap();
     let context = member(volume.path());
     for (fixture, point, cause) in [
-        ("etcd36", RestorePoint::Revision(56), "they end at 55"),
+        ("etcd36", RestorePoint::Revision(56), "end at revision 55"),
         ("etcd36", RestorePoint::Snapshot("x".to_owned()), "no snapshot"),
         (
             "etcd36",
