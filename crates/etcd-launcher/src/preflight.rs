@@ -67,11 +67,11 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     tokio::select! {
         status = etcd.wait() => {
             let status = status?;
-            bail!("etcd doesn't start with its options: {}", error.await?.unwrap_or_else(|| status.to_string()))
+            bail!("etcd doesn't start with the configured options: {}", error.await?.unwrap_or_else(|| status.to_string()))
         }
         ready = timeout(START_TIMEOUT, is_ready) => {
             etcd.kill().await?;
-            ready.context("etcd doesn't become ready with its options")
+            ready.context("etcd doesn't become ready with the configured options")
         }
     }
 }

@@ -64,8 +64,8 @@ pub enum UsersError {
     /// The stewards' user isn't repaired, because the stewards of another Etcd in the cluster may depend on its
     /// password.
     #[error(
-        "Druid's user isn't created while the cluster has voters that aren't members of this Etcd: correct \
-         spec.etcd.authSecretRef"
+        "Druid doesn't create its own etcd user while the cluster has voters that aren't members of this \
+         Etcd: correct spec.etcd.authSecretRef"
     )]
     ForeignVoters,
     #[error("failed to create Druid's user through etcd's peer port")]

@@ -76,7 +76,8 @@ pub async fn announce_snapshot(client: &dyn StewardApi, etcd: &Etcd, members: &[
     if let Some(owner) = by_rank(etcd, members).first().filter(|_| etcd.spec.replicas > 0)
         && let Err(error) = client.list_newest(&owner.target).await
     {
-        info!(%error, "failed to tell the backup owner of a new snapshot");
+        info!(%error, "failed to notify the steward that takes the backups about a new snapshot, so the status shows \
+             the snapshot later");
     }
 }
 

@@ -47,7 +47,8 @@ pub fn select_cluster<'a>(
     });
     if !own.is_empty() {
         parts.push(
-            "the members are in more than one cluster, so an administrator has to choose one".to_owned(),
+            "the members are in more than one cluster, so an administrator has to choose the cluster to keep"
+                .to_owned(),
         );
     }
     Err(parts.join(", "))
@@ -94,9 +95,9 @@ mod tests {
             ("a", "", Ok("a")),
             ("b", "", Err("no cluster ID is recorded for this Etcd")),
             ("b a", "", Ok("a")),
-            ("a c", "", Err("has to choose one")),
+            ("a c", "", Err("choose the cluster to keep")),
             ("a c", "c", Ok("c")),
-            ("a c", "a c", Err("has to choose one")),
+            ("a c", "a c", Err("choose the cluster to keep")),
             ("a a", "a c", Ok("a")),
             ("b c", "a c", Ok("c")),
             // A restore has made a new cluster.

@@ -34,10 +34,12 @@ pub(super) fn check(
 ) -> Option<(DataState, &'static str)> {
     let why = match backups {
         _ if founding_id.is_some() && founding_id != data_dir.cluster_id => {
-            "the cluster never formed, and its members or peer URLs have changed since"
+            "the data isn't used, because it belongs to a cluster that never formed, and the members or peer \
+             URLs have changed since"
         }
         StoredBackups::Present | StoredBackups::Behind => {
-            "the cluster never formed, and there are backups to start from"
+            "the data isn't used, because it belongs to a cluster that never formed, and there are backups \
+             to start from"
         }
         StoredBackups::Unknown => {
             return Some((

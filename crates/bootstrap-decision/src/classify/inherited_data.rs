@@ -81,9 +81,9 @@ pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> NeedsInput<Opti
         (None, Err(error)) if volume.earlier_etcd.is_some() => (
             InheritedData::StoreUnreadable,
             format!(
-                "the volume comes from an earlier Etcd, and the backups may have newer data: {error}. \
-                 Repair the store; or, to continue without the newer data, delete identity.json on the \
-                 volume"
+                "the volume comes from an earlier Etcd, and the backups, which may have newer data, can't be \
+                 read: {error}. Repair the store; or, to continue without the newer data, delete \
+                 identity.json on the volume"
             ),
         ),
         // Either the backups aren't newer, or the store can't be read and the volume isn't of an earlier Etcd. Such a
@@ -167,8 +167,8 @@ pub(super) fn may_be_replaced(facts: &Facts, id: &str, notes: &mut Vec<String>) 
     if is_first_to_start && members.volumes.iter().any(PeerVolume::is_unknown) {
         notes.push(format!(
             "the volume comes from an earlier Etcd, so all members have to report what is on their volumes: \
-             {}. Start the missing members, if necessary without their PersistentVolumeClaims; or, to \
-             continue without those members, delete identity.json on the volume",
+             {}. Start the missing members (if a member's volume is lost, delete its PersistentVolumeClaim); \
+             or, to continue without those members, delete identity.json on the volume",
             members.describe_volumes()
         ));
         return Ok(true);

@@ -149,8 +149,9 @@ fn evidence_of_lost_entries(
         && index > data_dir.last_log_index
     {
         return Ok(Some(format!(
-            "lists no other voter, although another member has reached index {index}; this log is used only \
-             if the data and the Leases of the other members are gone too"
+            "lists no other voter, although another member has reached index {index}, so the volume is \
+             outdated; etcd starts on this volume only if the data and the Leases of the other members are \
+             gone too"
         )));
     }
     // If the member has rejoined since the volume was current, its Lease and its record have a newer member ID than the

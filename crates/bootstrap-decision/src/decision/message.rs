@@ -64,11 +64,11 @@ impl fmt::Display for WaitReason {
             Self::MembersUnknown => {
                 "no member has recorded a cluster ID, and this member has no data. Before a restore or an \
                  empty start, all other members have to report that they have no data either: start them, \
-                 if necessary without their PersistentVolumeClaims"
+                 and if a member's volume is lost, delete its PersistentVolumeClaim"
             }
             Self::DataUnconfirmed => {
-                "the data directory is intact, but this Etcd may have newer data, or data of another \
-                 cluster; waiting until the other members, or the store, rule that out"
+                "the data directory is intact, but the other members or the backups may have newer data, or \
+                 data of another cluster; etcd isn't started until that is ruled out"
             }
             Self::DataOfOtherCluster => {
                 "the data directory belongs to another cluster than this Etcd's; the data is left \
@@ -99,12 +99,12 @@ impl fmt::Display for RefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::WrongVolume => {
-                "the volume belongs to another member; nothing was written to it. Mount the right volume"
+                "the volume belongs to another member; nothing was written to it. Mount this member's own volume"
             }
             Self::WrongCluster => {
-                "a cluster that isn't this Etcd's answers at the addresses of the other members; nothing \
-                 was changed there. Correct the addresses. To join an existing cluster, this member needs a \
-                 name that no member of that cluster uses"
+                "the addresses of the other members lead to a different etcd cluster; nothing was changed in \
+                 that cluster. Check the DNS records and Services behind these addresses. To join an \
+                 existing cluster, this member needs a name that no member of that cluster uses"
             }
             Self::DataOfOtherCluster => {
                 "the data directory belongs to another cluster than the one that this Etcd has recorded; \
@@ -112,32 +112,34 @@ impl fmt::Display for RefusalReason {
                  choose it as the source of a quorumLossRecovery task"
             }
             Self::DataAhead => {
-                "this member has committed entries that a quorum of the others doesn't have: their volumes \
-                 were reverted to an earlier state, and this member may have the only copy of the later \
-                 writes. Nothing was changed. Stop the other members and mount their newest volumes; or, to \
-                 continue with their data, move this member's data directory away, so that the member \
-                 rejoins empty"
+                "this member's Raft log contains committed entries that a quorum of the other members lacks: \
+                 their volumes were reverted to an earlier state, and this member may have the only copy of \
+                 the later writes. Nothing was changed. Stop the other members and mount their newest \
+                 volumes; or, to continue with their data, move this member's data directory away, so that \
+                 the member rejoins empty"
             }
             Self::DataStale => {
                 "the volume was reverted to an earlier state: this member has acknowledged entries that its \
                  log doesn't contain any more. Nothing was changed. Mount the member's newest volume; or \
                  start the other members: once they have a quorum, this member rejoins them. If the newest \
-                 volume and the other members' data are lost, choose between the older data and the backups \
-                 with a task of type quorumLossRecovery"
+                 volume and the other members' data are lost, create an EtcdOpsTask of type \
+                 quorumLossRecovery to choose between the older data and the backups"
             }
             Self::DataLost => {
                 "this cluster has formed before, the data of all its members is gone, and there is no \
-                 backup. Mount an older volume; or, to start empty, delete the EtcdMembers of this Etcd"
+                 backup. Mount a volume that still has the data, such as an older copy; or, to start empty, \
+                 delete the EtcdMembers of this Etcd, which record the old cluster"
             }
             Self::NewerDatabase => {
-                "no member can start on its data, but one has an intact database that is newer than the \
-                 backups. Nothing was changed. Choose between that database and the backups with a task of \
-                 type quorumLossRecovery"
+                "no member has a usable data directory, but one has an intact database that is newer than \
+                 the backups. Nothing was changed. Create an EtcdOpsTask of type quorumLossRecovery to \
+                 choose between that database and the backups"
             }
             Self::DataCorrupt => {
                 "no member has usable data, at least one data directory is damaged, and there is no backup. \
-                 If only the Raft log is damaged, a recovery can use the database in that directory. Or, to \
-                 start empty, move the directory away and delete the EtcdMembers of this Etcd"
+                 If only the Raft log is damaged, an EtcdOpsTask of type quorumLossRecovery can use the \
+                 database in that directory. Or, to start empty, move the directory away and delete the \
+                 EtcdMembers of this Etcd"
             }
         })
     }

@@ -243,7 +243,9 @@ impl Snapshotter {
         let base = if full > self.collector.delta.last() && full + 1 >= compacted {
             info!(
                 compacted,
-                full, "etcd has compacted revisions that only the newest full snapshot contains"
+                full,
+                "etcd has compacted revisions that no delta contains; the newest full snapshot includes \
+                     their changes, so the deltas continue from that snapshot"
             );
             self.set_gap(None);
             self.jobs.deltas.succeeded(full, None);

@@ -20,9 +20,10 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
         sleep(INTERVAL).await;
         if let Some(objects) = estimate(context).await.filter(|objects| *objects >= WARN_AT) {
             let note = format!(
-                "at the present rate of deltas, the store will contain {objects} objects, and `list`, \
-                 `explain` and copies fail with more than {MAX_LISTED_OBJECTS}: shorten \
-                 spec.backup.deltaSnapshotRetentionPeriod, or lengthen spec.backup.deltaSnapshotPeriod"
+                "at the present rate of deltas, the store will contain {objects} objects, and the commands \
+                 `list` and `explain`, and copying the backups, fail with more than {MAX_LISTED_OBJECTS} \
+                 objects: shorten spec.backup.deltaSnapshotRetentionPeriod, or lengthen \
+                 spec.backup.deltaSnapshotPeriod"
             );
             context.report_warning(MANY_BACKUPS, &note).await;
             return pending().await;

@@ -63,7 +63,7 @@ pub enum BackupError {
         at: jiff::Timestamp,
     },
     #[error(
-        "{0}, the newest snapshot that was stored, isn't in the store any more: checking the store again"
+        "the newest snapshot, {0}, isn't in the store any more, so the steward checks which backups are left"
     )]
     SnapshotMissing(String),
     /// Without the cluster ID, a manifest can't attribute its snapshot to this cluster.

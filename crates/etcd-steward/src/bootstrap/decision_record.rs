@@ -94,7 +94,8 @@ fn add_transitions(status: &Status, decision: &BootstrapDecision, input: &Decisi
     } else if joins && status.read(|status| status.state != Some(MemberState::Starting)) {
         // The member was in the cluster before, and gives up what is left of its data.
         let (why, message) = if input.data == DataState::StaleReplaceable {
-            let message = "rejoining, because the data is older than what the member has acknowledged";
+            let message =
+                "rejoining, because the data lacks Raft entries that the member has already acknowledged";
             (reason::DATA_BEHIND, message)
         } else if input.data == DataState::Outdated {
             (

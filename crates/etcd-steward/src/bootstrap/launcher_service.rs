@@ -104,7 +104,8 @@ impl LauncherService {
                 }
                 SessionEvent::RestartRequested => {
                     let reason =
-                        "etcd has to stay stopped, or to restart with another configuration or other data"
+                        "the steward stops etcd, either to keep it stopped or to restart it with a new \
+                         configuration or new data"
                             .to_owned();
                     send(&commands, Command::Stop(Stop { reason })).await
                 }

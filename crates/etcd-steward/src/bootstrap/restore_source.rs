@@ -29,9 +29,9 @@ pub(super) enum SourceError {
     #[error("there is no file {0}")]
     NoFile(String),
     #[error(
-        "spec.backup.store contains the same backups, so their newest state would be restored instead of \
-         the requested point: give spec.backup.store a new prefix; or, for the newest state, remove \
-         spec.restoreFrom"
+        "spec.backup.store contains the same backups as spec.restoreFrom, so their newest state would be \
+         restored instead of the requested point: give spec.backup.store a new prefix; or, for the newest \
+         state, remove spec.restoreFrom"
     )]
     SameAsOwn,
     #[error(transparent)]

@@ -167,7 +167,10 @@ pub(super) async fn check_rewind(
         Err(RestoreError::Refused(refusal)) => return refused(*refusal),
         Err(RestoreError::Unexpected(mismatch)) => {
             return Ok(SourceCheck {
-                damage: format!("{mismatch}: to restore these backups anyway, name a snapshot"),
+                damage: format!(
+                    "{mismatch}: to restore these backups anyway, specify the restore point by the name of a \
+                     snapshot"
+                ),
                 ..refused(mismatch.into())?
             });
         }

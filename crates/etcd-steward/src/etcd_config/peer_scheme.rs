@@ -21,8 +21,8 @@ use super::{scheme_of, with_scheme};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the cluster has recorded {recorded} for the peer URLs of its members, but the configuration uses \
-     {configured}, and not all members can reach peers with both schemes. etcd isn't started with this \
-     configuration: {} spec.etcd.peerUrlTls",
+     {configured}, and the members aren't all configured for a switch between the two schemes. etcd isn't \
+     started with this configuration: {} spec.etcd.peerUrlTls",
     if recorded == "https" { "put back" } else { "remove" }
 )]
 pub struct PeerSchemeMismatch {

@@ -13,7 +13,10 @@ use crate::{backup_handle::BackupError, etcd::EtcdError, stored_state::Compariso
 pub enum KeyRestoreError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    #[error("etcd has ended the watch for deletions, or the watch doesn't catch up")]
+    #[error(
+        "failed to find out which keys clients have deleted in the meantime: etcd has ended the watch, or \
+         the watch didn't catch up in time"
+    )]
     WatchEnded,
     #[error("failed to read the backups: {0}")]
     Backups(#[source] Box<Refusal>),
@@ -22,8 +25,9 @@ pub enum KeyRestoreError {
     #[error("etcd has compacted revisions that the backup owner hasn't stored yet")]
     BackupsBehind,
     #[error(
-        "the backups don't contain the state of this etcd at revision {0}, so the current values could be \
-         lost. Nothing was changed: make sure that a steward backs up this etcd to this store"
+        "the backups don't contain the state of this etcd at revision {0}, so the current values couldn't be \
+         brought back after they are overwritten or deleted. Nothing was changed: make sure that a steward \
+         backs up this etcd to this store"
     )]
     PresentNotStored(i64),
     /// The members' records or a temporary file can't be read.
@@ -36,7 +40,8 @@ pub enum KeyRestoreError {
     #[error("{searched}: to undo a change, specify a restore point and allow overwriting")]
     NoDeletion { searched: Searched, near_names: String },
     #[error(
-        "a Namespace or a CustomResourceDefinition has changed since the preview, so the rest wasn't written: make a new preview"
+        "a Namespace or a CustomResourceDefinition has changed since the preview, so the remaining objects \
+         weren't restored: make a new preview"
     )]
     ContainerChanged,
     #[error(transparent)]
@@ -47,8 +52,9 @@ pub enum KeyRestoreError {
     )]
     OtherCluster,
     #[error(
-        "the approved preview (consent) was made for another prefix, point, or setting of overwrite or \
-         exact, or the backups contain other keys now: make a new preview"
+        "the restore doesn't match the preview that you approved in the field consent: the prefix, the \
+         restore point, the setting overwrite or exact, or the keys in the backups have changed; make a new \
+         preview"
     )]
     OtherKeys,
     #[error(

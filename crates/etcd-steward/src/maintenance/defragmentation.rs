@@ -240,7 +240,7 @@ impl Maintenance {
             response
         } else {
             report(&format!(
-                "not done within {expected:?}, and still running at the server"
+                "the defragmentation wasn't done within {expected:?}, and is still running in etcd"
             ));
             warn!(
                 member = member.name,
@@ -265,7 +265,7 @@ impl Maintenance {
         if !is_disconnect(&error) {
             return Err(failed(error));
         }
-        report("the connection was lost; the defragmentation may still be running at the server");
+        report("the connection was lost; the defragmentation may still be running in etcd");
         member.wait_until_readable(by_size).await?;
         // Only a smaller database shows that the call has succeeded.
         let after = member.current_db_size().await?;

@@ -39,11 +39,11 @@ pub enum MaintenanceError {
          member's data is correct. Maintenance resumes when the alarm is cleared"
     )]
     Corrupt(String),
-    #[error("member {0} has never started: maintenance waits until all members serve")]
+    #[error("member {0} has never started: maintenance waits until all members serve requests")]
     NotStarted(String),
     #[error("member {0} is a learner: maintenance waits until all members vote")]
     Learner(String),
-    #[error("member {0} reports no leader: maintenance waits until all members serve")]
+    #[error("member {0} reports no leader: maintenance waits until all members serve requests")]
     NoLeader(String),
     #[error("member {member} didn't catch up within {after:?}; the remaining members were skipped")]
     NotCaughtUp { member: String, after: Duration },
@@ -69,8 +69,8 @@ pub enum MaintenanceError {
     )]
     MixedVersions(String),
     #[error(
-        "member {member} hasn't answered a read request for {after:?}: a defragmentation is still running \
-         at the server. No further defragmentation is started on any member until this one is done"
+        "member {member} hasn't answered a read request for {after:?}: a defragmentation is still running on \
+         that member. No further defragmentation is started on any member until this one is done"
     )]
     StillRunning { member: String, after: Duration },
     #[error(

@@ -109,8 +109,8 @@ impl Maintenance {
             Ok(LeadershipTransfer { moved: false, .. }) => true,
             Ok(LeadershipTransfer { leader, .. }) => {
                 let note = format!(
-                    "this member can't reach the store, so the leadership has moved to {leader}, which can \
-                     reach it"
+                    "the leader takes the backups, and this member can't reach the store, so the leadership \
+                     has moved to member {leader}, which can reach the store"
                 );
                 warn!(
                     note,

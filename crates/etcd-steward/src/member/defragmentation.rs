@@ -30,7 +30,9 @@ pub async fn report(context: &MemberContext, request: RecordDefragmentationReque
         let error = format!("{error:#}");
         info!(
             member,
-            error, "failed to have the defragmentation recorded by the member's steward"
+            error,
+            "failed to report the defragmentation to the member's steward, which records it in the \
+                 member's status"
         );
     }
 }
@@ -87,7 +89,9 @@ pub(super) fn record_shrinking(status: &mut EtcdMemberStatus, before: u64, after
         status: DefragmentationStatus::Succeeded,
         reason: Some(reason::EXTERNAL.to_owned()),
         message: Some(
-            "the database file has shrunk, and no steward has reported a defragmentation".to_owned(),
+            "the member was probably defragmented outside of Druid: the database file has shrunk, and no \
+             steward has reported a defragmentation"
+                .to_owned(),
         ),
         start_time: None,
         end_time: Some(now),

@@ -155,7 +155,7 @@ fn describe_unwanted_voters(voters: &[StoredMember], wanted: &ClusterConfig) -> 
     (!voters.have_quorum()).then(|| {
         format!(
             "etcd waits for a quorum that is impossible: its data lists {total} voters, but the Etcd's \
-             replicas don't include {}. Set its replicas to {total} again, with the volumes of all members; \
+             replicas don't include {}. Set spec.replicas to {total} again, with the volumes of all members; \
              if those volumes are lost, recreate the cluster from its backups",
             unwanted.join(", ")
         )

@@ -66,8 +66,8 @@ impl SnapshotMetrics {
             keys_collapsed: register(
                 r,
                 "etcdbr_snapshot_keys_collapsed",
-                "1 if the newest full snapshot lacks most keys of the previous one, and no delta records \
-                 their deletion",
+                "1 if etcd may have lost keys: the newest full snapshot lacks most keys of the previous one, \
+                 and no delta snapshot records their deletion",
                 Gauge::default(),
             ),
         };

@@ -60,8 +60,8 @@ impl StoreMetrics {
             collected: register(
                 r,
                 "etcdbr_snapshot_gc",
-                "Number of old backups that retention has deleted, or failed to delete; the `kind` `Chunk` \
-                 counts parts of uploads",
+                "Number of old backups that retention has deleted, or failed to delete; series whose label \
+                 `kind` is `Chunk` count parts of uploads",
                 Family::default(),
             ),
             locked: register(

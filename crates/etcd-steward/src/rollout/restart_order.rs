@@ -42,7 +42,7 @@ pub(super) fn decide_restart(own: OwnMember, peers: &[Peer]) -> RestartDecision 
     if let Some(down) = peers.iter().find(|peer| !peer.serves) {
         return wait(
             down,
-            "doesn't serve: only one member may be unavailable at a time",
+            "doesn't serve requests, and only one member may be unavailable at a time",
         );
     }
     if let Some(other) = peers.iter().find(|peer| peer.is_restarting) {

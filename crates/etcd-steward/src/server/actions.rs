@@ -268,12 +268,17 @@ fn invalid(parameter: &'static str, message: impl Into<String>) -> ApiError {
 
 fn require_no_marks(marks: SnapshotMarks) -> Result<(), ApiError> {
     if marks.is_final() {
-        return Err(invalid("final", "only a full snapshot can be final"));
+        return Err(invalid(
+            "final",
+            "only a full snapshot can be marked as final (the cluster's last backup): request a full \
+             snapshot, or omit this parameter",
+        ));
     }
     if marks.accepts_fewer_keys {
         return Err(invalid(
             "acceptFewerKeys",
-            "only a full snapshot can accept a lower number of keys",
+            "only a full snapshot can confirm that a drop in the number of keys is intended: request a full \
+             snapshot, or omit this parameter",
         ));
     }
     Ok(())

@@ -7,7 +7,10 @@ use crate::{etcd::EtcdError, maintenance::MaintenanceError, operations::RequestI
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ApiError {
-    #[error("a client certificate is needed that names this Etcd: use the Secret <etcd>-steward-client")]
+    #[error(
+        "this call needs a client certificate that was issued for this Etcd: use the one in the Secret \
+         <etcd>-steward-client"
+    )]
     Unauthenticated,
     #[error(
         "this caller has no right to make this call: see the table of rights in docs/reference/permissions.md"
@@ -42,14 +45,14 @@ pub(super) enum ApiError {
     )]
     OtherStore { wanted: String, current: Option<String> },
     #[error(
-        "the members don't use the keys or the store's address from the Secrets of spec.backup yet. They \
-         get the changed content of a Secret within two minutes, and a different Secret when their pods are \
-         replaced: see the condition AllMembersUpdated"
+        "the members don't use the keys or the store's address from the Secrets of spec.backup yet. An edit \
+         of a Secret reaches the members within two minutes, but a reference to a different Secret only when \
+         their pods are replaced: see the condition AllMembersUpdated"
     )]
     OtherSecrets,
     #[error(
-        "the backup owner doesn't compress with {0:?} yet. Changed backup settings reach the steward within \
-         two minutes"
+        "the steward that takes the backups doesn't compress with {0:?} yet. Changed backup settings reach \
+         the steward within two minutes"
     )]
     OtherCompression(String),
     /// This steward is beside the leader, and can't take over the backups.

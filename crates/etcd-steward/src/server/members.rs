@@ -77,7 +77,8 @@ impl Api {
         if name.is_empty() || (name == self.context.member.name && !may_leave) {
             return Err(ApiError::InvalidArgument {
                 parameter: "name",
-                message: "name a member other than this steward's own".to_owned(),
+                message: "must be the name of another member: this steward can't remove its own member"
+                    .to_owned(),
             });
         }
         let is_named = |listed: &etcd_client::Member| self.name_of(listed) == name;

@@ -221,8 +221,9 @@ fn read(folder: &Path, previous_custom: Option<&CustomCertificates>) -> Result<L
         warn!(
             %error,
             keeps_previous = previous_custom.is_some(),
-            "the certificates of spec.backup.tls can't be used: correct them in their Secrets. Until then the API is \
-             served with the previous ones or, if there are none, with Druid's certificate alone"
+            "the certificates of spec.backup.tls can't be used: correct them in their Secrets. Until then \
+             the API is served with the previous certificates or, if there are none, only with the \
+             certificate that Druid manages"
         );
         previous_custom.cloned()
     });

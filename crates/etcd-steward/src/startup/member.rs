@@ -53,7 +53,7 @@ pub(super) fn spawn(setup: &Setup, context: &MemberContext, tasks: &Tasks) -> an
         switch.await;
     });
     if let Err(error) = remove_rehearsal(&context()) {
-        warn!(%error, "failed to delete the data of an interrupted rehearsal");
+        warn!(%error, "failed to delete the data of an interrupted test restore for a rewind");
     }
     let args = &setup.args;
     let changes = config::watch_folders(&[&args.config, &args.etcd_tls, &args.client_tls])?;

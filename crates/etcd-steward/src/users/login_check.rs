@@ -177,7 +177,7 @@ fn describe(
         Access::LockedOut(why) => {
             let remedy = match Refusal::of_own_member(context).as_ref().or(unlock_refusal) {
                 Some(refusal) if !has_foreign_voters => format!(
-                    "Druid doesn't create its user without a login, because {refusal}. Set \
+                    "Druid doesn't restore its own access through etcd's peer port, because {refusal}. Set \
                      spec.etcd.authSecretRef to a Secret with the login of a user that has the role root"
                 ),
                 _ => remedy.to_owned(),

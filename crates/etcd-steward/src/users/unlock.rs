@@ -40,7 +40,7 @@ use crate::{
 /// Why the steward doesn't end a lock-out. The text continues "because".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("the administrator has switched the setting endLockOuts off")]
+    #[error("the etcd-controller's setting endLockOuts is false")]
     SwitchedOff,
     #[error("doing so isn't tested with etcd {version}, which member {member} runs")]
     Untested { member: String, version: EtcdVersion },

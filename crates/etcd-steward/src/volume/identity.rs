@@ -156,7 +156,8 @@ impl Identity {
                 namespace.trim()
             ))),
             Ok(_) => Ok(ClaimedBy::Other(format!(
-                "an unknown owner: the file {SAFE_GUARD} on the volume names no namespace"
+                "an unknown Etcd (the file {SAFE_GUARD} on the volume should contain that Etcd's namespace, \
+                 but doesn't)"
             ))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(ClaimedBy::Nobody),
             Err(error) => Err(VolumeError::at("read", &file)(error)),

@@ -113,7 +113,7 @@ impl Search<'_> {
                         is_contested,
                     });
                 }
-                None => "another cluster has replaced this timeline's cluster in the meantime".to_owned(),
+                None => "the store contains backups of a later cluster that has replaced this one".to_owned(),
             };
             info!(earlier = timeline.id, why, "etcd was restored or replaced");
         }

@@ -83,7 +83,7 @@ fn fail_waiters(waiters: impl IntoIterator<Item = Waiter>, error: BackupError) -
     for waiter in waiters {
         let cause = error.take();
         let cause = cause.unwrap_or(BackupError::Abandoned(
-            "this request shared a snapshot with another request, and that snapshot failed",
+            "the snapshot failed, and its error was reported to another request that waited for the same snapshot",
         ));
         let _ = waiter.send(Err(cause));
     }

@@ -332,7 +332,7 @@ fn read_delta(
             ))
         } else if delta.compressed_len() > settings.memory_limit {
             Err(BackupError::Abandoned(
-                "the writes that the backups lack don't fit into one delta",
+                "the writes since the last backup exceed the memory limit of one delta snapshot",
             ))
         } else {
             delta.add(Event {

@@ -63,7 +63,7 @@ pub(super) async fn check_volume(
     };
     let is_inherited = found.uid != own.uid;
     if is_inherited {
-        info!("the volume comes from an earlier Etcd of this name: taking it over");
+        info!("the volume comes from an earlier Etcd with the same name, so this member reuses the volume");
     }
     context
         .status

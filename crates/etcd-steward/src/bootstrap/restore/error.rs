@@ -24,23 +24,24 @@ pub(in crate::bootstrap) enum RestoreError {
     #[error("the source of the recovery can't be used: {0}")]
     SourceUnusable(String),
     #[error(
-        "the damaged data directory has an intact database up to revision {revision}, and the backups end \
-         at {backups_end}, but nothing shows that both belong to the same cluster. Nothing was changed. \
-         Choose between that database and the backups with a task of type quorumLossRecovery, or move the \
-         data directory away"
+        "the damaged data directory has an intact database up to revision {revision}, and the backups end at \
+         {backups_end}, but nothing shows that both belong to the same cluster. Nothing was changed. Create \
+         an EtcdOpsTask of type quorumLossRecovery to choose between that database and the backups, or move \
+         the data directory away to have the backups restored"
     )]
     NewerDatabase { revision: i64, backups_end: i64 },
     #[error(
-        "{0}. Nothing was changed. Put the right backups into the store, or accept the present backups with \
-         a task of type quorumLossRecovery and source Backup"
+        "{0}. Nothing was changed. Put the right backups into the store, or restore the present backups \
+         anyway with an EtcdOpsTask of type quorumLossRecovery and source Backup"
     )]
     Unexpected(Mismatch),
     #[error("failed to read what the members have recorded about their backups: {0}")]
     RecordsUnreadable(#[source] Box<kube::Error>),
     /// The decision wasn't confirmed after the data was written. Using that data would risk a split brain.
     #[error(
-        "the restored data wasn't used, because during the restore other members or their data came back, \
-         or became unreachable. The steward decides again how to start etcd"
+        "the restored data wasn't used, because the state of the other members changed during the restore: a \
+         member or its data came back, or a member became unreachable. The steward decides again how to \
+         start etcd"
     )]
     Superseded,
 }

@@ -95,9 +95,9 @@ impl MaintenanceScheduler {
             Ok(Some(Replacement::Removed(member))) => {
                 term.member_replaced(self.comparison_period);
                 let note = format!(
-                    "member {member} was removed and rejoins; its old data is moved aside on its volume. \
-                     Backups that were taken while it was the leader may contain that data; a full snapshot \
-                     follows"
+                    "member {member} was removed and rejoins, because its data differed from that of the \
+                     majority; its old data is moved aside on its volume. Backups that were taken while it \
+                     was the leader may contain the wrong data, so a new full snapshot is taken"
                 );
                 ("MemberReplaced", note)
             }

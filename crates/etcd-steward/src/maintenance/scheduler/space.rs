@@ -114,8 +114,7 @@ impl MaintenanceScheduler {
         let work = if compacted {
             "compaction and defragmentation"
         } else {
-            "defragmentation (the history isn't compacted while it is unknown which revisions the backups \
-             contain)"
+            "defragmentation (without compaction, because it is unknown which revisions are backed up)"
         };
         if let Some(why) = still_full {
             let note = format!("after {work}, {why}");

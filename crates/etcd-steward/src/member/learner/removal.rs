@@ -112,8 +112,8 @@ impl LearnerRemoval {
     async fn publish_removal(&self, learner: &Member) {
         let id = hex_id(learner.id());
         let note = format!(
-            "learner {id} at {} never started, and nothing answered there for {:?}: removed, so that others \
-             can join",
+            "learner {id} at {} never started, and nothing answered there for {:?}: the learner was removed, \
+             so that other members can join",
             learner.peer_urls().join(", "),
             self.timeout
         );

@@ -136,7 +136,7 @@ impl Monitor {
             None => (
                 ConditionStatus::False,
                 condition::NO_LEADER,
-                format!("etcd answers, but knows no leader: {}", unreachable.unwrap_or("a quorum is missing")),
+                format!("etcd answers, but reports no leader: {}", unreachable.unwrap_or("a quorum is missing")),
             ),
         };
         let cause = missing

@@ -166,7 +166,12 @@ impl KeysReport {
     fn left_alone(&self) -> Vec<String> {
         let leased = self.leased.lines("Attached to a lease, left alone");
         let changed = self.changed.lines("Changed meanwhile, left alone");
-        [leased, changed, self.problems.lines("Can't come back as before")].concat()
+        [
+            leased,
+            changed,
+            self.problems.lines("Can't be restored exactly as they were"),
+        ]
+        .concat()
     }
 }
 
