@@ -35,7 +35,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 const AUTHENTICATION_OFF: &str = "authentication is not enabled";
-const LOGIN_HINT: &str = " (authentication is on: an Etcd needs spec.etcd.authentication, or a valid password in spec.etcd.authSecretRef)";
+const LOGIN_HINT: &str = " (etcd requires a login: in the Etcd, set spec.etcd.authentication to true, or set \
+     spec.etcd.authSecretRef to a Secret with a valid password)";
 
 /// Names of the calls that etcd doesn't answer during an election.
 pub mod quorum_call {

@@ -38,18 +38,18 @@ pub enum Obstacle {
     #[error("more than {MAX_OBJECTS} objects are selected: select one namespace or kind at a time")]
     TooManyObjects,
     #[error(
-        "the Namespace of the objects can't be restored: choose an earlier point, restore its owner too, or \
-         create it"
+        "the Namespace of the objects can't be restored: choose an earlier time or revision, restore the \
+         Namespace's owner too, or create the Namespace by hand"
     )]
     BlockedNamespace { name: String, cause: String },
     #[error(
-        "the API server encrypts Namespaces, so the backups don't show for certain when this deletion began: name a point before it, \
-         probably revision {0}"
+        "the API server encrypts Namespaces, so the backups don't show for certain when this deletion began: \
+         specify a time or revision before the deletion, probably revision {0}"
     )]
     UnknownBeginning(i64),
     #[error(
-        "the backups lack the changes just before revision {0}, so the search for the deletions can't be \
-         completed: check the names, or name a point before the deletion"
+        "the backups lack the changes just before revision {0}, so Druid can't find out when the objects were \
+         deleted: check the objects' names, or specify a time or revision before the deletion"
     )]
     Gap(i64),
 }

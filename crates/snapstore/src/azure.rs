@@ -81,8 +81,8 @@ impl Client {
                     warn!(
                         %error,
                         details = details[0],
-                        "can't list the blobs with their details: snapshots that are marked as excluded \
-                         aren't recognized"
+                        "can't list the blobs with their tags or immutability settings, continuing without \
+                         them: snapshots that are tagged x-etcd-snapshot-exclude may be used anyway"
                     );
                     details = &details[1..];
                     continue;

@@ -60,8 +60,8 @@ impl<C: BucketClient> BucketStore<C> {
         match client.list(&with_slash, &Paths::all()).await {
             Ok(objects) if !objects.is_empty() => {
                 let detail = format!(
-                    "the object names of the backups begin with a slash: move the objects from \
-                     \"/{prefix}\" to \"{prefix}\""
+                    "the object names of the backups begin with a slash, which Druid doesn't support: move the \
+                     objects from \"/{prefix}\" to \"{prefix}\""
                 );
                 Err(Error::new(
                     ErrorKind::InvalidConfig,

@@ -121,8 +121,8 @@ pub(crate) fn check_scheme(endpoint: &str, allow_http: bool) -> Result<()> {
         .filter(|_| endpoint.parse::<http::Uri>().is_ok());
     match url.as_ref().map(reqwest::Url::scheme) {
         Some("http") if !allow_http => Err(invalid(
-            "the endpoint is plain http, which needs to be allowed explicitly: pass --allow-http, or give \
-             the Etcd an endpointOverride that begins with http://",
+            "the endpoint is plain http, which needs to be allowed explicitly: pass --allow-http, or set the \
+             store's endpointOverride in the Etcd to the http:// URL",
         )),
         Some("http" | "https") => Ok(()),
         _ => Err(invalid("the endpoint isn't an http or https URL")),

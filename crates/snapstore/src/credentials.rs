@@ -88,7 +88,7 @@ pub(crate) fn require_secret(config: &StoreConfig, paths: &[PathBuf]) -> Result<
     match paths.first() {
         // A new configuration reaches a pod before its volumes do.
         None => Err(unavailable(format!(
-            "Secret {secret} isn't mounted until this pod is replaced"
+            "Secret {secret} isn't mounted in this pod yet: the pod has to be recreated to mount it"
         ))),
         Some(path) if files(path).is_ok_and(|files| files.is_empty()) => Err(unavailable(format!(
             "Secret {secret} is missing or empty, or hasn't reached this pod yet"
@@ -129,7 +129,8 @@ fn read_folder(folder: &Path) -> Result<Values, String> {
         } else {
             warn!(
                 key,
-                "this key of the store's credentials is ignored: the JSON file beside it takes precedence"
+                "this key of the store's credentials is ignored: the credentials also contain a JSON file, \
+                 which takes precedence"
             );
         }
     }

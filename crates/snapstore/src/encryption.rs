@@ -151,7 +151,7 @@ pub(crate) fn seal(mut metadata: SnapshotMetadata, key: Option<&Key>) -> Snapsho
 fn missing_key(name: &dyn Display, wanted: Option<&EncryptedWith>) -> Error {
     let key = match wanted {
         Some(EncryptedWith { key, recipient, .. }) => format!("key \"{key:.253}\" ({recipient:.62})"),
-        None => "a decryption key whose name no manifest records".to_owned(),
+        None => "a missing decryption key (the key's name wasn't recorded)".to_owned(),
     };
     let detail = format!(
         "the snapshot needs {key}: add the key to the Etcd's encryption Secret, or to --encryption-keys"

@@ -312,7 +312,7 @@ fn check_container(container: &Path, action: &str) -> Result<()> {
         Ok(_) => Err(Error::new(
             ErrorKind::InvalidConfig,
             action,
-            "the container is not a folder",
+            "the path given as the store's container is not a folder",
         )),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let hint = format!("{} doesn't exist; mount or create it", container.display());

@@ -55,8 +55,8 @@ pub enum ChainError {
     TooEarlyAndUnusable { time: Timestamp },
     /// Only deltas say when a revision was written.
     #[error(
-        "no delta snapshot records what was written between snapshot {before} and {time}: choose that \
-         snapshot, the next one ({after}), or a revision"
+        "no delta snapshot records what was written between snapshot {before} and {time}: instead of that \
+         time, choose snapshot {before}, the next snapshot ({after}), or a revision"
     )]
     /// The time lies between two snapshots, with no delta in between. Only deltas record when a revision was written.
     Uncovered {

@@ -54,8 +54,9 @@ impl fmt::Display for PassedOver {
             ),
             Self::OtherCluster(name) => write!(
                 f,
-                "snapshot {name} isn't known to belong to this cluster, and isn't used: to restore it, name \
-                 it in a rewind, in spec.restoreFrom.point or in --snapshot"
+                "snapshot {name} isn't known to belong to this cluster, and isn't used: to restore it anyway, \
+                 give the snapshot's name in a task of type rewind, in spec.restoreFrom.point of a new Etcd, \
+                 or in --snapshot"
             ),
         }
     }

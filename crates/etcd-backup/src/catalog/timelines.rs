@@ -152,8 +152,8 @@ impl Entry {
             None if self.is_rejected() && Some(self.link.created_on) >= newest_full => Eligibility::Candidate,
             // Only deltas name the timeline, so this may be their full snapshot, which has lost its manifest.
             None if newest_full.is_none() => Eligibility::Unusable(format!(
-                "no manifest confirms that this snapshot belongs to cluster {id}, which stored the newest \
-                 delta snapshots"
+                "the newest delta snapshots were stored by cluster {id}, and no snapshot manifest (metadata \
+                 file) confirms that this snapshot belongs to the same cluster"
             )),
             // Any other full snapshot that names no timeline, such as one taken by hand, counts as foreign.
             Some(_) | None => Eligibility::OfOtherTimeline,

@@ -110,7 +110,9 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let bar = ProgressBar::new(0, "copying");
     let observed = bar.clone();
     let observer = Arc::new(move |event: CopyEvent<'_>| match event {
-        CopyEvent::Waiting => observed.set_message("waiting for the final snapshot".to_owned()),
+        CopyEvent::Waiting => {
+            observed.set_message("waiting for the final snapshot of the source cluster".to_owned());
+        }
         CopyEvent::Planned { bytes, .. } => observed.set_total(bytes),
         CopyEvent::Sent(bytes) => observed.add(bytes),
         CopyEvent::Copied(name) => observed.set_message(format!("copied {name}")),
@@ -178,8 +180,8 @@ impl NewestState {
         let mut backups = Backups::open(&source, Rules::newest(Purpose::Survey, None)).await?;
         if let Err(Refusal::Undecided(undecided)) = backups.require_timeline() {
             let cause = format!(
-                "{}, so a limited copy could leave out the right timeline: copy without \
-                 --max-backups-to-copy and --max-backup-age",
+                "{}, so copying only some of the backups could leave out the ones that a restore needs: copy \
+                 without --max-backups-to-copy and --max-backup-age",
                 undecided.doubt
             );
             return Err(CliError::Other(cause.into()));

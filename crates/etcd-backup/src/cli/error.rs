@@ -58,8 +58,8 @@ pub enum CliError {
     #[error("there is no key {key} at revision {revision}")]
     NoSuchKey { key: String, revision: i64 },
     #[error(
-        "there is no such object at revision {revision}: if it was deleted, pass an earlier point in \
-         --at{near_names}"
+        "there is no such object at revision {revision}: if it was deleted, pass a time or revision before the \
+         deletion in --at{near_names}"
     )]
     NoSuchObject { revision: i64, near_names: String },
     /// The failure of a command that the steward adds.

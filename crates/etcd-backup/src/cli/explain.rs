@@ -37,7 +37,8 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     .await?;
     let base = match survey.base(&store).await {
         Err(error) if error.kind().needs_setting() => {
-            warn!(%error, "old backups aren't deleted, because the etcd keys in them can't be counted");
+            warn!(%error, "old backups aren't deleted, because the check that newer backups haven't lost etcd \
+                 keys can't run");
             None
         }
         base => base?,

@@ -33,7 +33,8 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     // An Etcd has a policy of its own, which the flags' defaults must not replace by accident.
     if let Some(uid) = survey.etcd_uid().filter(|_| args.etcd_uid.is_none()) {
         return Err(CliError::Usage(format!(
-            "the newest backups belong to an Etcd resource: to delete its old backups, add --etcd-uid {uid}"
+            "the newest backups belong to an Etcd resource, which has its own retention settings: to delete \
+             that Etcd's old backups with this command anyway, add --etcd-uid {uid}"
         )));
     }
     let base = survey.base(&store).await?;

@@ -145,9 +145,10 @@ impl fmt::Display for KeyLoss {
         write!(
             f,
             "the number of keys in snapshot {full} is {keys}, but snapshot {before} had {keys_before}, and \
-             according to the delta snapshots in between{gap} there should be {expected}: etcd may have \
-             lost keys. All backups since {before} are kept. If keys are missing, restore revision \
-             {end}{of_timeline}; if they were deleted on purpose, take a full snapshot with acceptFewerKeys"
+             according to the delta snapshots in between{gap} there should be {expected}: etcd may have lost \
+             keys. All backups since {before} are kept. If keys are missing, restore revision \
+             {end}{of_timeline}; if they were deleted on purpose, accept the lower number with `druidctl \
+             snapshot NAME --accept-fewer-keys` (acceptFewerKeys in a snapshot task)"
         )
     }
 }
@@ -285,9 +286,10 @@ mod tests {
             loss.to_string(),
             "the number of keys in snapshot Full-00000000-00000020-1700000020.gz is 9, but snapshot \
              Full-00000000-00000010-1700000010.gz had 1000, and according to the delta snapshots in between \
-             (which lack some revisions) there should be 990: etcd may have lost \
-             keys. All backups since Full-00000000-00000010-1700000010.gz are kept. If keys are missing, restore \
-             revision 15 of timeline a1; if they were deleted on purpose, take a full snapshot with acceptFewerKeys"
+             (which lack some revisions) there should be 990: etcd may have lost keys. All backups since \
+             Full-00000000-00000010-1700000010.gz are kept. If keys are missing, restore revision 15 of \
+             timeline a1; if they were deleted on purpose, accept the lower number with `druidctl snapshot \
+             NAME --accept-fewer-keys` (acceptFewerKeys in a snapshot task)"
         );
     }
 }

@@ -85,13 +85,14 @@ impl fmt::Display for Note {
             Self::Unusable(snapshot) => write!(f, "not used: {snapshot}"),
             Self::Abandoned { cluster, time } => write!(
                 f,
-                "a restore at {time:.0} abandoned the timeline of cluster {cluster} (--timeline {cluster}): \
-                 that cluster's changes after the restored point were undone"
+                "a restore at {time:.0} abandoned the timeline of cluster {cluster}: the changes that this \
+                 cluster made after the restored revision were undone. To read that cluster's backups, pass \
+                 --timeline {cluster}"
             ),
             Self::OtherCluster { cluster, .. } => write!(
                 f,
-                "the snapshots of cluster {cluster} belong to an unrelated timeline, and aren't shown \
-                 (--timeline {cluster})"
+                "the snapshots of cluster {cluster} aren't shown, because that cluster is unrelated to the \
+                 selected one: to read them, pass --timeline {cluster}"
             ),
         }
     }

@@ -21,10 +21,9 @@ use crate::{
 /// The newest state has far fewer keys than an earlier one, and no deletions explain that.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the number of keys in the newest state is {keys}, but should be {expected}: etcd may have lost its \
-     data. The last good state is revision {revision} of timeline {timeline}, which `--timeline {timeline} \
-     --at rev:{revision}` restores. To restore the newest state anyway, name its last snapshot, {newest}, \
-     as the point"
+    "the number of keys in the newest state is {keys}, but should be {expected}: etcd may have lost its data. \
+     The last good state is revision {revision} of timeline {timeline}, which `--timeline {timeline} --at \
+     rev:{revision}` restores. To restore the newest state anyway, select its last snapshot, {newest}, by name"
 )]
 pub struct Collapse {
     keys: i64,

@@ -74,7 +74,8 @@ impl Destination {
         let mut warnings = Vec::from_iter(self.check_auth(plan, auth)?.map(str::to_owned));
         if let Some(room) = self.volume.filter(|room| size > *room) {
             return Err(Refusal::VolumeTooSmall(format!(
-                "a database of {} MiB, since etcd's write-ahead log leaves only {} MiB",
+                "a database of {} MiB, since only {} MiB remain after reserving space for etcd's write-ahead \
+                 log",
                 size.div_ceil(1 << 20),
                 room >> 20
             )));
@@ -200,8 +201,8 @@ impl RestoredAuth {
         match self {
             Self::Current => None,
             Self::Unproven => Some(
-                "users, roles and authentication are restored from the full snapshot, and no snapshot \
-                 manifest records whether they changed later",
+                "users, roles and authentication are restored from the full snapshot, and the backups don't \
+                 record whether they changed after that snapshot: check them, and repeat any later changes",
             ),
             Self::Outdated => {
                 Some("users, roles or passwords changed after the full snapshot: make these changes again")

@@ -143,7 +143,10 @@ impl PinnedPlan {
                 self.revision
             )
         } else if plan.pin(self.revision, self.keys) != *self {
-            format!("snapshots in the chain of {} were replaced", self.full_snapshot)
+            format!(
+                "the snapshots to restore (full snapshot {} or its deltas) were replaced",
+                self.full_snapshot
+            )
         } else if let (Some(promised), Some(keys)) = (self.keys, keys)
             && promised != keys
         {

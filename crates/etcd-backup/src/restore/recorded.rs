@@ -53,7 +53,8 @@ pub struct Owner {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
     #[error(
-        "a restore would end at revision {found}, but the members had stored {snapshot}, up to revision {recorded}"
+        "the backups are incomplete: a restore would end at revision {found}, but the members had uploaded \
+         {snapshot}, up to revision {recorded}"
     )]
     Behind {
         found: i64,
@@ -61,8 +62,9 @@ pub enum Mismatch {
         snapshot: String,
     },
     #[error(
-        "the backups end at revision {found}, but a rewind or a recovery discarded everything after \
-         revision {kept}, and the resulting cluster has stored no snapshot"
+        "the backups end at revision {found}, but a rewind or a recovery discarded everything after revision \
+         {kept}, and the cluster has stored no snapshot since, so a restore would bring the discarded writes \
+         back"
     )]
     Abandoned { found: i64, kept: i64 },
     #[error("{snapshot} belongs to another Etcd, {owner}")]

@@ -19,7 +19,8 @@ pub enum Refusal {
     /// A new snapshot has no manifest yet. Leaving it out could lose the newest writes, and using it could restore
     /// unsigned data.
     #[error(
-        "snapshot {0} was stored a moment ago, and has no manifest yet: the manifest follows within a minute"
+        "snapshot {0} was stored a moment ago, and has no manifest yet: try again in a minute, when this \
+         metadata file should have been uploaded"
     )]
     ManifestPending(SnapshotName),
     #[error("{0} is in the future: check the time zone")]

@@ -291,7 +291,7 @@ fn etcd_with_binary_keys_and_a_mass_deletion_is_read_from_a_store_and_a_file() {
         .prints(&["20 added, 0 deleted"]);
     finish(on_file(&["get", "k", "--at=1h ago"]))
         .exits(2)
-        .prints(&["--db supports only revisions"]);
+        .prints(&["with --db, an earlier state can only be selected by its revision"]);
     fs::write(&file, &fs::read(&file).unwrap()[..9000]).unwrap();
     run(["keys", "top", &db]).exits(3).prints(&["snapshot.db"]);
 }

@@ -20,7 +20,7 @@ pub enum Error {
     #[error("delta snapshot {object}: {source}")]
     Delta { object: String, source: delta::Error },
     /// Revisions are missing between two snapshots, or within one. `object` is the one that begins too late.
-    #[error("revisions {from} to {to} are missing before the next revision in snapshot {object}")]
+    #[error("revisions {from} to {to} are missing: snapshot {object} continues only after them")]
     Gap { object: String, from: i64, to: i64 },
     /// A snapshot ends at another revision than its name says.
     #[error("snapshot {object} ends at revision {found}, but its name says {stated}")]
@@ -44,8 +44,8 @@ pub enum Error {
     /// The steward has received the event late.
     #[error(
         "revision {revision} was written between {not_before} and {received}, so the state at the requested \
-         time isn't known: choose a revision of the same timeline instead (--revision), such as {before} \
-         for the state before that write", before = .revision - 1
+         time isn't known: instead of a time, choose a revision of the same cluster (--revision), such as \
+         {before} for the state before that write", before = .revision - 1
     )]
     TimeUnknown {
         revision: i64,

@@ -39,8 +39,8 @@ pub enum Error {
     NoBucket { name: String },
     /// The newest state is damaged, but the one before is intact.
     #[error(
-        "{source}; the previous transaction ({}) is intact, at revision {}: `restore --use-previous-meta` \
-         restores that state, and later writes are lost",
+        "{source}; the database's previous transaction (ID {}) is intact, at revision {}: `restore \
+         --use-previous-meta` restores that state, and later writes are lost",
         previous.txid, previous.revision
     )]
     NewestMetaDamaged {

@@ -202,8 +202,9 @@ impl<'a> Planner<'a> {
             }) if *uid != facts.metadata.uid => "belongs to another claim now",
             _ => return self.has_grandparent(id).then(|| {
                 format!(
-                    "{id} is written a second after its owner, which may create an empty claim first: pause \
-                     the owner's controller if you can"
+                    "{id} is written a second after its owner, so the owner's controller may create an empty \
+                     PersistentVolumeClaim of that name first: if you can, pause that controller during the \
+                     restore"
                 )
             }),
         };

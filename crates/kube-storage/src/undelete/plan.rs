@@ -85,8 +85,8 @@ impl Candidates {
         });
         let unchecked = counts(&unreadable).map(|counts| {
             format!(
-                "these objects are encrypted or unreadable, so they are written last, without a check of their owners and addresses, or of \
-                 whether they were terminating: {counts}"
+                "these objects are encrypted or unreadable, so they are written last, without checking whether \
+                 their owners exist, their Service addresses are free, or they were terminating: {counts}"
             )
         });
         plan.warnings.extend(left_out.into_iter().chain(unchecked));

@@ -237,13 +237,17 @@ impl Cutoffs {
             .iter()
             .filter(|(id, _)| !id.is_of_derived_kind())
             .collect();
-        let before = earlier.iter().map(|(_, deletion)| deletion.began - 1).min().map(|revision| {
-            format!(
-                "objects that were deleted shortly before their namespace or CustomResourceDefinition, and \
-                 stay deleted: {}. To restore them too, use the point rev:{revision}",
-                earlier.len()
-            )
-        });
+        let before = earlier
+            .iter()
+            .map(|(_, deletion)| deletion.began - 1)
+            .min()
+            .map(|revision| {
+                format!(
+                    "objects that were deleted shortly before their namespace or CustomResourceDefinition \
+                     aren't restored ({} in total). To include them, restore from rev:{revision}",
+                    earlier.len()
+                )
+            });
         span.into_iter().chain(before).collect()
     }
 

@@ -161,7 +161,8 @@ async fn check_no_later_cluster(source: Side<'_>, target: Side<'_>, selection: &
         };
         if other.owner_since >= Some(since) && !selected.iter().any(is_related) {
             let cause = format!(
-                "belongs to another Etcd, which would stop taking backups because of the copy; {REMOVE}"
+                "in the target belongs to another Etcd, which would stop taking backups when it finds the \
+                 copied snapshots under its prefix; {REMOVE}"
             );
             return Err(conflict(target, &stored.name, &cause));
         }

@@ -369,7 +369,8 @@ impl Transfer<'_> {
         ) {
             return Err(error);
         }
-        warn!(name = %snapshot.name, %error, "failed to copy a snapshot, skipping the rest of its chain");
+        warn!(name = %snapshot.name, %error, "failed to copy a snapshot, skipping the delta snapshots that \
+             depend on it");
         (self.observer)(CopyEvent::Failed(&snapshot.name, &error));
         self.summary.failed.push((snapshot.name.clone(), error));
         Ok(())

@@ -72,8 +72,8 @@ fn verify_stored(decoder: &ContentDecoder, mut stored: impl Read + Send) -> io::
         .and_then(|error| error.get_ref()?.downcast_ref::<Error>());
     if cause.is_none_or(|cause| cause.kind() != ErrorKind::EncryptionKeyMissing) {
         if decoder.encryption.is_on() && decoder.encrypted_with.is_none() {
-            warn!(%name, "the copy may be unencrypted: no manifest says that the snapshot is encrypted, and copying \
-                 doesn't encrypt it");
+            warn!(%name, "the copy may be unencrypted: snapshots are copied as they are, and the source has no \
+                 record that this snapshot is encrypted");
         }
         return verified;
     }

@@ -65,8 +65,8 @@ pub(super) async fn for_final(
             Ok(listing) if ends_with_final(&listing) => return Ok(listing),
             Ok(listing) if wait.on_timeout == OnTimeout::CopyAnyway && has_ended(source, &listing).await => {
                 info!(
-                    "a final snapshot was requested, but the source has stopped storing snapshots: copying \
-                     the existing ones"
+                    "the source cluster was asked for a final snapshot (its last before a move), but has \
+                     stopped storing snapshots: copying the existing snapshots instead"
                 );
                 return Ok(listing);
             }
@@ -117,7 +117,8 @@ fn timed_out(source: &SnapshotStore, wait: &WaitForFinal, listing: Listing) -> R
     if wait.on_timeout == OnTimeout::CopyAnyway {
         warn!(
             source = source.location(),
-            "no final snapshot after the timeout, copying the existing ones"
+            "timed out waiting for the source cluster's final snapshot (its last before a move): copying the \
+             existing snapshots instead"
         );
         return Ok(listing);
     }
@@ -127,7 +128,8 @@ fn timed_out(source: &SnapshotStore, wait: &WaitForFinal, listing: Listing) -> R
         .filter(|last| is_superseded(&last.name, &listing))
         .map(|last| format!(" (the cluster has stored snapshots since {})", last.name));
     let detail = format!(
-        "none was stored within {:?}{}; hibernate the Etcd or take a final snapshot, and copy again",
+        "none was stored within {:?}{}; to get a snapshot that is marked as the last one, hibernate the source \
+         Etcd or run `druidctl snapshot NAME --final`, and then copy again",
         wait.timeout.unwrap_or_default(),
         outdated.unwrap_or_default()
     );

@@ -108,8 +108,8 @@ impl Client {
         let url =
             url.ok_or_else(|| upload.error(ErrorKind::BadResponse, "the store returned no upload session"))?;
         if !self.is_trusted(url) {
-            let detail = "the store returned an upload session at another host, and Druid sends neither data nor the \
-                 token to other hosts";
+            let detail = "the store returned an upload URL at another host than its endpoint, and Druid sends \
+                 neither data nor the access token to other hosts: check the endpoint";
             return Err(upload.error(ErrorKind::InvalidConfig, detail));
         }
         Ok(url.to_owned())

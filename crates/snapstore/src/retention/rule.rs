@@ -44,20 +44,23 @@ pub enum Rule {
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NewestChain => "needed to restore the newest verified state, or newer than it",
+            Self::NewestChain => {
+                "part of the newest backup that is verified to be restorable, or newer than that backup"
+            }
             Self::NoVerifiedChain => "no backup is verified to be restorable, so nothing is deleted",
             Self::RetentionOff => "retention is turned off",
             Self::EarlierHistory => {
                 "abandoned by a rewind or a restore; kept until there is a week of newer backups"
             }
-            Self::OtherEtcd => "belongs to another Etcd, or to a cluster that this one hasn't replaced",
+            Self::OtherEtcd => {
+                "belongs to another Etcd, or to a cluster that isn't a predecessor of the current cluster"
+            }
             Self::UnknownCluster => {
                 "no manifest records which cluster stored it, and that cluster may still need it"
             }
             Self::ReachesFurthest => "not yet superseded by a scheduled full snapshot",
             Self::ExplainsFewerKeys => {
-                "needed as evidence that the keys missing since an older full snapshot were deleted, not \
-                 lost"
+                "needed to show that a drop in the number of keys was caused by deletions, not by data loss"
             }
             Self::CurrentHour => "full snapshot of the current hour",
             Self::LastOfHour => "last full snapshot of its hour, today",
@@ -69,7 +72,9 @@ impl fmt::Display for Rule {
             Self::DeltasUnlisted => {
                 "kept for now: the delta snapshots that may depend on it haven't been listed yet"
             }
-            Self::AfterUnknownFull => "may depend on a full snapshot with an unknown compression suffix",
+            Self::AfterUnknownFull => {
+                "may depend on a full snapshot whose compression format this version doesn't know"
+            }
             Self::UploadInProgress => "may belong to an upload in progress",
             Self::NotUnderstood => "not a known snapshot name",
             Self::NewerInSameHour => "there is a newer full snapshot of the same hour",
@@ -79,7 +84,7 @@ impl fmt::Display for Rule {
             Self::OverLimit => "beyond the number of full snapshots to keep",
             Self::DeltaRetentionOver => "delta of an older full snapshot, outside the retention window",
             Self::NoFullBefore => "delta without a full snapshot before it",
-            Self::Unusable => "excluded or empty, and superseded",
+            Self::Unusable => "empty or marked as excluded from restores, and newer backups exist",
             Self::Leftover => "left by an upload that never finished",
         })
     }

@@ -68,8 +68,9 @@ fn ambient(mut builder: AmazonS3Builder, environment: &Environment) -> Result<Am
     }
     if environment.flag("AWS_EC2_METADATA_DISABLED")? {
         return Err(unavailable(
-            "there is no Secret (AWS_APPLICATION_CREDENTIALS), AWS_ACCESS_KEY_ID, web identity or container agent, and \
-             AWS_EC2_METADATA_DISABLED is set",
+            "provide AWS credentials through a Secret (AWS_APPLICATION_CREDENTIALS), AWS_ACCESS_KEY_ID, a web \
+             identity, or the ECS or EKS credentials agent: none of these is set up, and EC2 instance \
+             credentials are off because AWS_EC2_METADATA_DISABLED is set",
         ));
     }
     Ok(match environment.line("AWS_EC2_METADATA_SERVICE_ENDPOINT")? {

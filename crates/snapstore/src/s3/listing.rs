@@ -204,8 +204,8 @@ impl Client {
             Err(error) if error.has_stale_credentials() => return Err(error),
             read => read,
         };
-        let without = "no permission to read the tags of a deleted object, so the object is used even if it is marked \
-             as excluded";
+        let without = "no permission to read the tags of a snapshot that has a delete marker, so the snapshot \
+             is used even if it is tagged x-etcd-snapshot-exclude";
         match if_permitted(if_found(read), without)?.flatten() {
             Some(body) => Ok(xml::parse::<Tags>(&body, &action)?.is_excluded()),
             None => Ok(false),

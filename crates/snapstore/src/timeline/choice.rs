@@ -52,7 +52,10 @@ pub struct Undecided {
 pub enum Doubt {
     #[error("the store has no timeline {0:?}")]
     Unknown(String),
-    #[error("the store has several timelines, and none has replaced the others")]
+    #[error(
+        "the store has several timelines (backups of different clusters), and it isn't known which one is \
+         current"
+    )]
     Several,
     #[error("revision {0} may refer to different data in each timeline")]
     Revision(i64),
@@ -63,7 +66,7 @@ pub enum Doubt {
     Time(Timestamp),
     #[error("several timelines may have been in use at {0}")]
     Concurrent(Timestamp),
-    #[error("timeline {0} has replaced the others, but has no full snapshot")]
+    #[error("the current timeline (the backups of cluster {0}) has no full snapshot")]
     NoFull(String),
 }
 
@@ -73,7 +76,7 @@ impl fmt::Display for Undecided {
         if self.choices.is_empty() {
             return Ok(());
         }
-        f.write_str(". Pick a timeline with --timeline, or name one of its snapshots as the point")?;
+        f.write_str(". Pick a timeline with --timeline, or select a snapshot by name. The timelines are")?;
         let choices: Vec<_> = self
             .choices
             .iter()

@@ -149,8 +149,8 @@ fn redirect(
         (None, None) => "most often the endpoint is wrong".to_owned(),
     };
     let hint = format!(
-        "the store redirects{to}, but Druid follows no redirects, to keep the credentials from other hosts: \
-         {cause}"
+        "the store redirects{to}, but Druid follows no redirects, so that the credentials never reach another \
+         host: {cause}"
     );
     Some(Explanation::of(ErrorKind::InvalidConfig, hint))
 }
@@ -208,7 +208,9 @@ fn credentials(document: &ErrorDocument) -> Option<String> {
             | "XAdminUserNotFound"
             | "NoSuchUser"
     );
-    is_unknown.then(|| "the store doesn't accept the key: correct it in the store's Secret".to_owned())
+    is_unknown.then(|| {
+        "the store doesn't accept the key in the credentials: correct them in the store's Secret".to_owned()
+    })
 }
 
 fn checksums(request: &RequestContext<'_>, status: StatusCode, document: &ErrorDocument) -> Option<String> {

@@ -191,7 +191,8 @@ impl SnapshotFile {
             None => Ok(RestoreTarget::Latest),
             Some(Point::Revision(revision)) => Ok(RestoreTarget::Revision(*revision)),
             Some(point) => Err(CliError::Usage(format!(
-                "--db supports only revisions as points: give a revision instead of {point}"
+                "with --db, an earlier state can only be selected by its revision: give a revision instead of \
+                 {point}"
             ))),
         }
     }

@@ -126,8 +126,8 @@ async fn read(args: &Args) -> Result<Reading, CliError> {
             let mut caveats = caveats(&backups, point, &plan, usages.revision);
             if usages.pages.is_none() && !plan.deltas.is_empty() {
                 caveats.push(format!(
-                    "the history shown includes the history in snapshot {full} and all later changes: etcd \
-                     may have compacted some of it since"
+                    "the report counts the old revisions in snapshot {full} and all later changes, although \
+                     etcd may have compacted some of them since"
                 ));
             }
             let begin = plan.full.metadata().and_then(|metadata| metadata.state_time);

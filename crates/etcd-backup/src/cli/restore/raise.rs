@@ -41,9 +41,9 @@ impl StoredRevisions {
     /// restore that reuses the token.
     pub(super) fn note(&self, new: &RestoredCluster) -> Option<String> {
         self.has_backups_of(new).then(|| {
-            "the store already contains backups of a cluster with this ID, so this member belongs to that \
-             cluster. To create a new cluster instead, restore all members with a new \
-             --initial-cluster-token"
+            "the store already contains backups of a cluster with the same cluster ID, so the restored member \
+             counts as a member of that existing cluster. To create a new cluster instead, restore all members \
+             with a new --initial-cluster-token"
                 .to_owned()
         })
     }

@@ -131,8 +131,8 @@ impl Made {
             ),
             None => writeln!(
                 out,
-                "The write-ahead log is in {DEFAULT_WAL_DIR}. If etcd runs with --wal-dir, replace the \
-                 folder that --wal-dir names with this log"
+                "The write-ahead log is in {DEFAULT_WAL_DIR}. If etcd runs with --wal-dir, move this log to \
+                 that folder, in place of the old log"
             ),
         }
     }

@@ -134,7 +134,8 @@ impl NewestState {
                     .collect();
                 let left_out = left_out.join(", ");
                 format!(
-                    "the newest state can be restored, revision {revision}, without {left_out}: no revision is lost"
+                    "the newest state can be restored, revision {revision}, without {left_out}: other \
+                     snapshots contain the same revisions, so nothing is lost"
                 )
             }
             (None, None) => {
