@@ -67,7 +67,8 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
     tokio::select! {
         status = etcd.wait() => {
             let status = status?;
-            bail!("etcd doesn't start with the configured options: {}", error.await?.unwrap_or_else(|| status.to_string()))
+            let cause = error.await?.unwrap_or_else(|| status.to_string());
+            bail!("etcd doesn't start with the configured options: {cause}")
         }
         ready = timeout(START_TIMEOUT, is_ready) => {
             etcd.kill().await?;

@@ -245,7 +245,7 @@ impl Snapshotter {
                 compacted,
                 full,
                 "etcd has compacted revisions that no delta contains; the newest full snapshot includes \
-                     their changes, so the deltas continue from that snapshot"
+                 their changes, so the deltas continue from that snapshot"
             );
             self.set_gap(None);
             self.jobs.deltas.succeeded(full, None);

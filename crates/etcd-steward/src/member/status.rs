@@ -28,8 +28,10 @@ impl Status {
     pub fn merge_previous(&self, previous: EtcdMemberStatus) {
         self.update(|status| {
             if let Err(error) = merge::merge(previous, status) {
-                warn!(%error, "failed to merge this member's status from before the steward's restart into the current \
-                     status");
+                warn!(
+                    %error,
+                    "failed to merge this member's status from before the steward's restart into the current status"
+                );
             }
         });
     }

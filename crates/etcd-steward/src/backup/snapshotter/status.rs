@@ -91,8 +91,10 @@ impl SnapshotStatus {
 
     /// Records a newer full snapshot of this cluster that something else has stored.
     pub(super) fn found(&mut self, full: &StoredSnapshot) {
-        info!(name = %full.name, "found a newer full snapshot of this cluster that another process has stored, such as a \
-             compaction Job");
+        info!(
+            name = %full.name,
+            "found a newer full snapshot of this cluster, stored by another process such as a compaction Job"
+        );
         self.context.metrics.snapshot_stored(&full.name);
         self.begin_chain(full);
         let access = self.context.settings.mounts.primary();

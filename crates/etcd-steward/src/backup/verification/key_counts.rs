@@ -43,8 +43,8 @@ const SETTLED_INTERVAL: Duration = Duration::from_hours(1);
 /// The deltas up to a full snapshot are stored within two delta periods and this time.
 const DELTA_SLACK: SignedDuration = SignedDuration::from_mins(1);
 
-const ACCOUNTED_FOR: &str = "the number of keys in the newest full snapshot shows no unexplained drop, or the drop was accepted with \
-     acceptFewerKeys";
+const ACCOUNTED_FOR: &str = "the number of keys in the newest full snapshot shows no unexplained drop, \
+                             or the drop was accepted with acceptFewerKeys";
 
 pub(in crate::backup) async fn run(context: &BackupContext) -> Infallible {
     let mut state = context.watch_state();
