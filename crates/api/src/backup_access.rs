@@ -61,13 +61,13 @@ pub enum Mismatch {
     #[error("the etcd-controller hasn't read the Secrets with the keys of the backups yet")]
     KeysUnknown,
     #[error(
-        "the newest backups need the key that was named {0:?}, but the Secret of spec.backup.encryption lacks that \
-         key, or contains an entry that isn't a valid key"
+        "the newest backups need the key that was named {0:?} when they were stored, but the Secret of \
+         spec.backup.encryption lacks that key, or contains an entry that isn't a valid key"
     )]
     EncryptionKeyMissing(String),
     #[error(
-        "the newest backups need the key that was named {0:?}, but the Secret of spec.backup.signing lacks that \
-         key, or contains an entry that isn't a valid key"
+        "the newest backups need the key that was named {0:?} when they were stored, but the Secret of \
+         spec.backup.signing lacks that key, or contains an entry that isn't a valid key"
     )]
     SigningKeyMissing(String),
     #[error("the newest backups aren't signed, and spec.backup.signing requires signatures")]

@@ -79,8 +79,8 @@ pub fn reason_to_refuse_new_cluster<'a>(
 ) -> Option<String> {
     if etcd.spec.etcd.bootstrap_with_existing_cluster.is_some() {
         return Some(
-            "members of the existing cluster may still serve: stop them permanently, and remove \
-             spec.etcd.bootstrapWithExistingCluster"
+            "members of the existing cluster that this Etcd joined may still be serving: stop them permanently, and \
+             remove spec.etcd.bootstrapWithExistingCluster"
                 .to_owned(),
         );
     }

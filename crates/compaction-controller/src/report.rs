@@ -29,8 +29,8 @@ const ACTION: &str = "Compaction";
 pub async fn job_created(context: &Context, etcd: &Etcd, attempt: u32, backlog: Backlog) {
     info!(attempt, events = backlog.events, "compaction has started");
     let note = format!(
-        "the delta snapshots have reached a compaction threshold (revisions: {}): Job {} is compacting them into \
-         a full snapshot",
+        "the delta snapshots have reached a compaction threshold (revisions since the last full snapshot: {}): Job \
+         {} is compacting them into a full snapshot",
         backlog.events,
         names::compaction_job(&etcd.name_any())
     );

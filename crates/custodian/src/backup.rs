@@ -250,12 +250,13 @@ fn mismatched(type_: &str, mismatch: &Mismatch, hibernates: bool) -> Condition {
         Mismatch::KeysUnknown => (Unknown, "If this persists, see the etcd-controller's log"),
         Mismatch::SecretMissing(_) => (
             False,
-            "Don't delete the members' volumes, and create the Secret again",
+            "Create the Secret again. Until then, don't delete the members' volumes, because these backups can't be \
+             restored",
         ),
         _ if hibernates => (
             False,
-            "Don't delete the members' volumes. Revert the change, or wake the Etcd up so that it stores new \
-             backups",
+            "Revert the change of the spec or the Secret, or raise spec.replicas so that the members store new \
+             backups. Until then, don't delete the members' volumes",
         ),
         _ => (
             False,

@@ -22,7 +22,8 @@ pub fn describe_mismatch(cluster: &ObservedCluster, members: &[AssessedMember<'_
         ("with", "without")
     };
     Some(format!(
-        "clients are served {actual} TLS by {}, but the spec requires serving them {wanted} TLS: {cause}",
+        "clients are still served {actual} TLS by {}, although the spec says that the members must serve them \
+         {wanted} TLS: {cause}",
         names.join(", ")
     ))
 }

@@ -199,7 +199,7 @@ fn assess(claim: &PersistentVolumeClaim, now: Timestamp) -> Option<(Finding, Str
     );
     let is_smaller = size(current)? < size(wanted)?;
     is_smaller.then(|| {
-        let detail = format!("PersistentVolumeClaim {name} has {} of the requested {}", current.0, wanted.0);
+        let detail = format!("PersistentVolumeClaim {name} provides only {} of the requested {}", current.0, wanted.0);
         match resize_error(claim) {
             Some(error) => (
                 Finding::ResizeFailed,
@@ -210,7 +210,8 @@ fn assess(claim: &PersistentVolumeClaim, now: Timestamp) -> Option<(Finding, Str
                 Some((_, finding @ Finding::RestartRequired)) => (finding, format!("{detail}, and its file system will grow when the pod is replaced")),
                 Some((_, finding)) => (finding, format!(
                     "{detail}, and isn't growing: see the claim's Events. Revert spec.storageCapacity, or, if the \
-                     storage can only expand detached volumes, hibernate the Etcd"
+                     storage can only expand detached volumes, hibernate the Etcd (set spec.replicas to 0) until \
+                     the volumes have grown"
                 )),
             },
         }

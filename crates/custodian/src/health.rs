@@ -175,7 +175,8 @@ pub fn cluster_id_mismatch(members: &[AssessedMember<'_>]) -> Condition {
         _ if is_joining_one_cluster(members) => condition(
             ConditionStatus::False,
             cluster_id_mismatch::NONE,
-            "no running member uses the data of another cluster".to_owned(),
+            "no running members belong to different clusters; the other members are stopped until they join the \
+             cluster".to_owned(),
         ),
         _ => {
             let memberships: Vec<_> = members_with_cluster_id(members)

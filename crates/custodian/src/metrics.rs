@@ -52,7 +52,7 @@ const GAUGES: [EtcdGauge; 8] = [
     EtcdGauge {
         name: "etcddruid_etcd_backup_proof_failed",
         help: "1 if a test restore (proof) found the backups damaged or different from the cluster, and no later \
-            proof has refuted this result",
+            test restore has cleared that failure",
         value: |etcd| Some(proof(etcd)?.verdict.is_failure().into()),
     },
     EtcdGauge {
@@ -67,8 +67,9 @@ const GAUGES: [EtcdGauge; 8] = [
     },
     EtcdGauge {
         name: "etcddruid_etcd_backup_proof_due_timestamp_seconds",
-        help: "When the next test restore (proof) is due, as a Unix time: the first scheduled time after both the \
-            last successful proof and the cluster becoming ready. Absent while the Etcd is hibernated",
+        help: "The time at which the next test restore (proof) is due, as a Unix time. The schedule counts from the \
+            last successful proof or from when the cluster became ready, whichever is later. Absent while the Etcd \
+            is hibernated",
         value: proof_due,
     },
 ];

@@ -28,8 +28,8 @@ pub(crate) fn members_spread(cluster: &ObservedCluster, previous: Option<&Condit
         .unwrap_or_default();
     Some(if most >= majority(total) {
         let message = format!(
-            "{most} of {total} members run on node {node}, so the cluster would lose its quorum if that node \
-             failed: add nodes or set spec.schedulingConstraints, and replace these members one at a time"
+            "{most} of {total} members run on node {node}, so the cluster would lose its quorum if that node failed: \
+             add nodes or set spec.schedulingConstraints, and then move members off that node, one at a time"
         );
         Condition::new(
             reason::TYPE,
@@ -42,7 +42,7 @@ pub(crate) fn members_spread(cluster: &ObservedCluster, previous: Option<&Condit
             reason::TYPE,
             ConditionStatus::True,
             reason::SPREAD,
-            "no node runs a majority of the members",
+            "the members are spread over several nodes: no single node runs a majority of them",
         )
     } else {
         let known = previous.filter(|previous| {

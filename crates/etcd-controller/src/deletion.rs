@@ -172,7 +172,12 @@ async fn doubt_about_backups(client: &Client, etcd: &Etcd) -> Result<Option<Stri
     let secrets = read_backup_secrets(client, etcd).await?;
     let compared = BackupAccess::primary(&etcd.spec.backup, Some(&secrets)).zip(etcd.newest_chain());
     let mismatch = compared.and_then(|(access, chain)| access.opens(chain).err());
-    Ok(mismatch.map(|mismatch| format!("The spec or a Secret has changed: {mismatch}")))
+    Ok(mismatch.map(|mismatch| {
+        format!(
+            "The backups may not be restorable, because the spec or a Secret has changed: \
+        {mismatch}"
+        )
+    }))
 }
 
 fn time_since_deletion(etcd: &Etcd) -> Duration {

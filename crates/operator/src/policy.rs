@@ -118,11 +118,14 @@ impl fmt::Display for Violations {
 impl Violations {
     /// The message for a profile that lets the violations pass.
     pub fn warning(&self) -> String {
-        format!("the restricted profile would refuse this: {self}")
+        format!("accepted, but Druid's restricted policy profile would refuse these settings: {self}")
     }
 }
 
 /// The profile `restricted` refuses an object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the restricted profile refuses this: {0}. Change it, or ask the administrator of Druid to allow it")]
+#[error(
+    "Druid's restricted policy profile refuses these settings: {0}. Change them, or ask the administrator of \
+    Druid to allow them"
+)]
 pub struct Refusal(pub Violations);

@@ -41,7 +41,8 @@ pub const USER_SUFFIX: &str = ".etcduser";
     .message("list at least one permission, or set root instead"))]
 #[x_kube(validation = Rule::new("!has(self.credentials) || self.credentials != 'Authority' || (has(self.root) && self.root)")
     .field_path(".credentials")
-    .message("Authority needs root to be true, since whoever has the key of the CA can act as any user"))]
+    .message("Authority needs root to be true, since the Secret then contains the CA's private key, which lets its \
+        holder act as any user"))]
 pub struct EtcdUserSpec {
     /// Name of the Etcd, in the same namespace. Can't be changed.
     #[schemars(length(min = 1, max = 253))]
@@ -81,8 +82,8 @@ open_enum! {
 #[derive(Clone, Debug, Deserialize, Eq, KubeSchema, PartialEq, Serialize)]
 #[x_kube(validation = Rule::new("self.prefix.matches('[-/:._]$') || (has(self.partial) && self.partial && self.prefix != '')")
     .field_path(".prefix")
-    .message("must end with a slash or one of : . _ -, and needs no wildcard. Without such an ending, /app would also \
-         cover the keys of /apple: if you want that, add partial: true"))]
+    .message("must end with a slash or another separator (: . _ -), and needs no wildcard. For example, write /app/, \
+        because /app would also cover the keys of /apple. If you want that, add partial: true"))]
 pub struct PrefixPermission {
     /// The beginning of the keys, like `/app/`. It ends with one of `/:._-`, unless `partial` is set.
     #[schemars(length(max = 256))]

@@ -128,8 +128,8 @@ fn assess_schedule(
 ) -> TimedCondition {
     if let Some(owner) = &reported.owner_without_steward {
         let message = format!(
-            "etcd is serving, but a sidecar of member {owner}, which takes the backups, is down: see the log of \
-             its container etcd-steward; {}",
+            "etcd is serving, but no backups are taken, because the sidecar of member {owner} is down: see the log \
+             of its container etcd-steward; {}",
             describe_stored(reported, schedule)
         );
         return (
@@ -164,8 +164,7 @@ fn assess_schedule(
         );
     }
     if let Some(deadline) = pending_deadline(schedule, previous, now).filter(|deadline| now < *deadline) {
-        let message =
-            format!("no newer snapshot is stored yet; the next one is due by {deadline:.0}; {stored}");
+        let message = format!("waiting for a new snapshot, which is due by {deadline:.0}; {stored}");
         return pending(reported, message, deadline);
     }
     let cause = if now >= full_overdue_at {

@@ -61,7 +61,8 @@ fn switch(etcd: &Etcd, members: &[Arc<EtcdMember>]) -> Option<Progress> {
     };
     let is_switched = members.is_empty() || states.any(|status| is_enabled(status) == wanted);
     let step = if wanted {
-        "on, once all stewards have their password, and the cluster has no voters outside this Etcd"
+        "on. This waits until every member's steward (sidecar) has its password, and all voters of the cluster \
+         belong to this Etcd"
     } else {
         "off"
     };

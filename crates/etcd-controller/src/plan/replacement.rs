@@ -238,7 +238,8 @@ impl<'a> Replacement<'a> {
             )
         } else if self.has_spare() && self.ready_first_pod().is_some() {
             let text =
-                "the spare member, which was added to replace the volume, is about to leave".to_owned();
+                "the temporary spare member, which kept the cluster serving while a volume was replaced, is about to \
+                 leave".to_owned();
             return Some(Action::Wait(Progress::UnderWay(text)));
         } else if self.has_spare() {
             format!(

@@ -98,7 +98,10 @@ impl ReconcileOutcome {
             && is_expected_failure(etcd, code, diagnosis.misses_members(), now)
             && diagnosis.faults.is_empty()
         {
-            let description = format!("members are starting, and until they are ready, {description}");
+            let description = format!(
+                "members are starting, so this failure is expected and will be retried: \
+                {description}"
+            );
             *self = Self::Unfinished(Progress::UnderWay(description));
         }
     }

@@ -65,9 +65,9 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
     }
     if let Some(objects) = kept_objects(spec).filter(|objects| *objects > MAX_LISTED_OBJECTS as u64) {
         warnings.push(format!(
-            "spec.backup.deltaSnapshotRetentionPeriod keeps up to {objects} objects in the store, but the \
-             commands `list` and `explain` and copies of the backups fail with more than {MAX_LISTED_OBJECTS}: \
-             shorten that period, or lengthen spec.backup.deltaSnapshotPeriod"
+            "spec.backup.deltaSnapshotRetentionPeriod keeps up to {objects} objects in the store, but with more than \
+             {MAX_LISTED_OBJECTS} objects, the backups can't be copied, and `etcd-steward list` and `etcd-steward \
+             explain` fail: shorten that period, or lengthen spec.backup.deltaSnapshotPeriod"
         ));
     }
     // The API server refuses the next two settings, except in an Etcd that already contains them.

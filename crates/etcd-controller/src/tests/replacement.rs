@@ -492,6 +492,6 @@ async fn the_spare_member_stays_until_etcd_would_remove_it() {
     cluster.run(1).await;
     assert_eq!(
         last_operation(&cluster.server).1,
-        "the spare member, which was added to replace the volume, is about to leave"
+        "the temporary spare member, which kept the cluster serving while a volume was replaced, is about to leave"
     );
 }

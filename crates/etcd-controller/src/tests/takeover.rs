@@ -96,7 +96,7 @@ async fn obstacles_are_named_and_prevent_all_writes() {
     for (patch, text) in [
         (
             json!({"spec": {"runAsRoot": true}}),
-            "a different backup store or user",
+            "a different backup store or runAsRoot setting",
         ),
         (json!({"status": {"conditions": fresh}}), "scale etcd-druid to 0"),
         (

@@ -63,7 +63,10 @@ pub(crate) fn check_user(
 ) -> Result<Option<Violations>, Refusal> {
     let mut review = new_review(context, etcd);
     if user.is_root() && !context.policy.root_users {
-        review.refuse("spec.root", "the role root needs policy.rootUsers");
+        review.refuse(
+            "spec.root",
+            "the role root is only allowed if the chart value policy.rootUsers is true",
+        );
     }
     review.verdict()
 }
@@ -141,7 +144,7 @@ fn review_spec<'a>(
     if is_switching && !context.policy.takeovers {
         review.refuse(
             OPERATOR_LABEL,
-            "a move from or to etcd-druid needs policy.takeovers",
+            "a move from or to etcd-druid is only allowed if the chart value policy.takeovers is true",
         );
     }
     review

@@ -52,8 +52,8 @@ pub(crate) fn check_change(running: &MemberVersions, wanted: EtcdVersion) -> Res
         && let Some(first) = is_too_early(lowest)
     {
         return refuse(format!(
-            "update to etcd {first} or newer first, because earlier versions damage the list of members, or don't \
-             work together with {}",
+            "update to etcd {first} or newer first, because a direct update from an earlier patch version to {} can \
+             damage the list of members, or fail",
             wanted.release()
         ));
     }
@@ -66,7 +66,8 @@ pub(crate) fn check_change(running: &MemberVersions, wanted: EtcdVersion) -> Res
         }
         if let Some(first) = is_too_early(wanted) {
             return refuse(format!(
-                "use etcd {first} or newer, which works together with {}",
+                "use etcd {first} or newer, because earlier patch versions aren't compatible with members that still \
+                 run {}",
                 highest.release()
             ));
         }

@@ -55,8 +55,8 @@ pub(super) fn placeholder<K: Resource>(object: &Guarded<K>) -> Guarded<K> {
         .find(|owner| owner.controller == Some(true));
     DeserializeGuard(Err(InvalidObject {
         error: format!(
-            "the object is larger than {} KiB, and the objects of its kind above that size together exceed {} MiB \
-             in this namespace: make the object smaller",
+            "the object is too large for Druid's cache, where a namespace's objects of this kind that are larger \
+             than {} KiB may total at most {} MiB: make the object smaller",
             SMALL_BYTES >> 10,
             BUDGET_BYTES >> 20
         ),

@@ -32,8 +32,8 @@ pub enum JobError {
     #[error(transparent)]
     Policy(#[from] Refusal),
     #[error(
-        "ServiceAccount {0} wasn't created by Druid, so Druid doesn't run Jobs with it. If it was prepared for \
-         Druid's Jobs, annotate it with druid.gardener.cloud/prepared=true"
+        "ServiceAccount {0} wasn't created by Druid, so Druid doesn't run Jobs with it. To allow that, annotate the \
+         ServiceAccount with druid.gardener.cloud/prepared=true"
     )]
     ForeignAccount(String),
     #[error(

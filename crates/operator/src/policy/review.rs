@@ -63,7 +63,10 @@ impl<'a> Review<'a> {
 
     pub fn root(&mut self, field: &str, as_root: bool) {
         if as_root && !self.policy.run_as_root {
-            self.refuse(field, "running as root needs policy.runAsRoot");
+            self.refuse(
+                field,
+                "running as root is only allowed if the chart value policy.runAsRoot is true",
+            );
         }
     }
 

@@ -61,7 +61,10 @@ fn same_port(field: &str, default: u16) -> String {
 pub(super) fn members_stay_external_or_not() -> Rule {
     Rule::new("has(self.externallyManagedMemberAddresses) == has(oldSelf.externallyManagedMemberAddresses)")
         .field_path(".externallyManagedMemberAddresses")
-        .message("can't be set or removed later, since two clusters would use one store: create a new Etcd instead")
+        .message(
+            "can't be set or removed later, since the old and the new members would write to the same backup \
+            store: create a new Etcd instead",
+        )
 }
 
 /// Rejects removing `authentication: true`. The intent would be unclear: the user may expect authentication to stay on
@@ -108,7 +111,7 @@ pub(super) fn restore_source_only_for_new_clusters() -> Rule {
     )
     .field_path(".spec.restoreFrom")
     .message(
-        "can't be added later, or changed once the cluster has formed: create a new Etcd from these backups, or remove \
-         the field",
+        "can't be added to an existing Etcd, or changed once the cluster has formed: create a new Etcd from these \
+         backups, or remove the field",
     )
 }

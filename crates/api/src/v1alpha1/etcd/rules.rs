@@ -164,7 +164,8 @@ pub(super) fn data_has_one_origin() -> Rule {
 pub(super) fn empty_start_has_no_secondary() -> Rule {
     Rule::new("!has(self.secondary) || !has(self.startEmptyIfDataLost) || !self.startEmptyIfDataLost")
         .field_path(".startEmptyIfDataLost")
-        .message("can't be combined with secondary, since that store may still contain backups: remove one of them")
+        .message("can't be combined with secondary, since the cluster could start empty although the secondary store \
+            may still contain backups: remove one of the two fields")
 }
 
 /// All ports are in one pod. The inner list serves as a variable.
@@ -237,7 +238,7 @@ pub(super) fn time_of_day() -> Rule {
 
 pub(super) fn window_is_not_empty() -> Rule {
     Rule::new("self.begin != self.end").field_path(".end").message(
-        "must not be the same as begin: the window would be empty. The longest is 000000+0000 to 235959+0000",
+        "must not be the same as begin: the window would be empty. The longest window is 000000+0000 to 235959+0000",
     )
 }
 
@@ -324,7 +325,8 @@ pub(super) fn additional_names_are_issued() -> Rule {
     Rule::new("!has(self.additionalNames) || has(self.managed) || has(self.issuerRef)")
         .field_path(".additionalNames")
         .message(
-            "can only be set with managed or issuerRef: otherwise, put the names into your own certificate",
+            "can only be set with managed or issuerRef. If you provide the certificate yourself, put the names into \
+             it",
         )
 }
 

@@ -149,10 +149,11 @@ open_enum! {
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.type != 'delta' || !has(self.isFinal) || !self.isFinal")
     .field_path(".isFinal")
-    .message("only a full snapshot can be final: set type to full, or remove isFinal"))]
+    .message("isFinal (the last snapshot before the cluster is moved or deleted) requires a full snapshot: set type \
+        to full, or remove isFinal"))]
 #[x_kube(validation = Rule::new("self.type != 'delta' || !has(self.acceptFewerKeys) || !self.acceptFewerKeys")
     .field_path(".acceptFewerKeys")
-    .message("only a full snapshot can replace the earlier backups: set type to full, or remove acceptFewerKeys"))]
+    .message("acceptFewerKeys requires a full snapshot: set type to full, or remove acceptFewerKeys"))]
 pub struct OnDemandSnapshotConfig {
     /// `full` or `delta`.
     #[serde(rename = "type")]
@@ -198,7 +199,8 @@ open_enum! {
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!has(self.maintenanceType) || (!has(self.etcdCompaction) && !has(self.etcdDefragmentation))")
-        .message("set etcdCompaction and etcdDefragmentation either in maintenanceType or next to it, not in both places"),
+        .message("set etcdCompaction and etcdDefragmentation either in maintenanceType or directly in \
+            onDemandMaintenance, not in both places"),
     validation = Rule::new(format!("{} || {}", is_wanted("etcdCompaction"), is_wanted("etcdDefragmentation")))
         .message("nothing to do: set etcdCompaction or etcdDefragmentation to true"),
     validation = Rule::new(

@@ -115,9 +115,9 @@ impl CaReplacement {
                 events.normal(&secret, "RotateCA", "CARotation", progress).await;
                 if let Some(first) = lagging.first().filter(|_| waited >= MAX_STEP) {
                     let note = format!(
-                        "the CA rotation continued without waiting for every member ({} left behind, including \
-                         {first}): the controllers may be unable to reach those members until they load their new \
-                         certificates. Restart their pods",
+                        "the CA rotation continued without waiting for every member (members that aren't updated \
+                         yet: {}, including {first}): the controllers may be unable to reach those members until \
+                         they load their new certificates. Restart their pods",
                         lagging.len()
                     );
                     events

@@ -47,8 +47,8 @@ use crate::{
 const IN_EXISTING_CLUSTER: &str = "InExistingCluster";
 /// How long a deletion waits for stewards or foreign voters that don't answer. They may have been deleted too.
 const UNREACHABLE_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
-const VOTERS_UNREACHABLE: &str = "the cluster may have voters outside this Etcd that need this Etcd's members for \
-    a quorum, but they can't be reached: waiting up to a minute";
+const VOTERS_UNREACHABLE: &str = "waiting up to a minute before the members are stopped: the cluster may have voters \
+    outside this Etcd that would lose their quorum, and Druid can't reach the cluster to check";
 
 /// Whether a member that etcd lists votes, and isn't one of this Etcd's.
 pub(super) fn is_foreign_voter(etcd: &Etcd, member: &Member) -> bool {
@@ -115,8 +115,8 @@ pub(super) async fn blocks_hibernation(ctx: StepContext<'_>, etcd: &Etcd) -> Opt
     Some(blocked(
         etcd,
         &format!(
-            "member {name}, which doesn't belong to this Etcd, may need this Etcd for its quorum: before \
-             hibernating, remove that member with {}",
+            "member {name}, which doesn't belong to this Etcd, may lose its quorum when this Etcd's members stop: \
+             before hibernating, remove that member with {}",
             command_to_remove(etcd, id)
         ),
     ))
@@ -214,8 +214,8 @@ pub(crate) async fn leave(ctx: StepContext<'_>, etcd: &Etcd) -> Result<Progress,
     }
     if let Err(error) = remove_member(ctx.stewards, &stewards, &name).await {
         let cause = format!(
-            "the cluster keeps running with voters outside this Etcd, and member {name} can't be removed from the \
-             cluster: {}",
+            "failed to remove member {name}, which must leave the cluster because voters outside this Etcd will keep \
+             running: {}",
             error_chain(&error)
         );
         return Ok(Progress::Blocked {

@@ -52,10 +52,10 @@ use crate::{
 /// The description of the last step of a hibernation.
 pub(crate) const PODS_TERMINATE: &str = "the pods are terminating";
 /// The beginning of messages about a final snapshot that failed.
-const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate without \
-                              one, set the annotation druid.gardener.cloud/skip-snapshot";
-const RESUMED_FOR_STORE: &str = "the hibernation is paused, and the members are serving again, until their pods \
-    have been replaced with pods that use the backup store in the spec";
+const NOT_HIBERNATED: &str = "the members keep running, because the final snapshot isn't stored. To hibernate \
+    without that snapshot, annotate the Etcd with druid.gardener.cloud/skip-snapshot=true. Cause";
+const RESUMED_FOR_STORE: &str = "the hibernation is paused, and the members are serving again: their pods must first \
+    be replaced, so that they use the backup store in the spec";
 
 /// Takes the next step of a hibernation. As the steps succeed, it removes first the clients' endpoints and then the
 /// pods from `layout`. `serving` are the endpoints that clients get before that, and after a failure.
@@ -213,7 +213,9 @@ async fn check_stores(ctx: StepContext<'_>, etcd: &Etcd) -> Progress {
         .map(|(steward, check)| Some(format!("{}: {}", steward.pod, check.err()?)));
     // This is `None` as soon as one steward has no failure.
     match causes.collect::<Option<Vec<_>>>().as_deref() {
-        Some([first, ..]) => failed(&format!("no member can write to the store. {first}")),
+        Some([first, ..]) => failed(&format!(
+            "no member can write to the store. For example, pod {first}"
+        )),
         _ => Progress::Done,
     }
 }
@@ -259,8 +261,8 @@ fn timed_out(limit: Duration) -> StopFailure {
     StopFailure::TimedOut(format!(
         "the members are serving again, because the final snapshot wasn't stored within {} seconds after etcd was \
          stopped. Druid won't stop them again by itself. To try again, change the spec: for example, set \
-         spec.replicas to its previous value, and then to 0. To hibernate without a final snapshot, set the \
-         annotation druid.gardener.cloud/skip-snapshot",
+         spec.replicas to its previous value, and then to 0. To hibernate without a final snapshot, annotate the \
+         Etcd with druid.gardener.cloud/skip-snapshot=true",
         limit.as_secs()
     ))
 }

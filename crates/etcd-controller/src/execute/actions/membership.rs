@@ -134,8 +134,8 @@ impl MembershipChecks {
             ),
             Err(error) if !dismissed.is_empty() => {
                 let progress = Progress::blocked_by(
-                    "the old members, which were taken out of spec.etcd.bootstrapWithExistingCluster, can't be \
-                     removed yet",
+                    "the old members that spec.etcd.bootstrapWithExistingCluster no longer lists can't be removed \
+                     from the cluster yet",
                     &error,
                 );
                 (FIRST_RETRY, FIRST_RETRY, progress)
@@ -257,7 +257,8 @@ fn find_unknown_voter(
 
 fn awaits_own_members() -> Progress {
     Progress::WaitingForMembers(
-        "the old members will be removed when all of this Etcd's members are serving".to_owned(),
+        "the old members that spec.etcd.bootstrapWithExistingCluster no longer lists will be removed from the \
+         cluster when all of this Etcd's members are serving".to_owned(),
     )
 }
 

@@ -83,7 +83,7 @@ pub(crate) async fn replace_outdated_volume(
     match replace_volume(ctx, etcd, pods, ordinal, Some(claim)).await {
         Err(ReconcileError::Steward(error)) => {
             return Ok(Progress::blocked_by(
-                &format!("member {name} keeps its old volume"),
+                &format!("failed to replace the volume of member {name}"),
                 &error,
             ));
         }

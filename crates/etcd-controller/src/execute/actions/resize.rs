@@ -139,9 +139,9 @@ async fn request(
         Err(kube::Error::Api(status)) if matches!(status.code, 403 | 422) => Ok(Progress::Blocked {
             code: NOT_ENLARGED,
             description: format!(
-                "PersistentVolumeClaim {name} can't be enlarged to {size}: {}. The rest of the spec is applied. \
-                 Set spec.storageCapacity to the current size of the volumes, set allowVolumeExpansion in the \
-                 StorageClass, or also change spec.storageClass",
+                "PersistentVolumeClaim {name} can't be enlarged to {size}: {}. The rest of the spec is applied. Set \
+                 spec.storageCapacity back to the current size of the volumes, or set allowVolumeExpansion in the \
+                 StorageClass, or change spec.storageClass so that Druid replaces the volumes",
                 status.message
             ),
         }),

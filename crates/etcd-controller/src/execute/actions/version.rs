@@ -167,8 +167,9 @@ fn judge_searches(etcd: &Etcd, wanted: EtcdVersion, searches: &[Search<'_>]) -> 
     }
     unsearched.sort_unstable();
     progress.and(Progress::UnderWay(format!(
-        "the members will change to etcd {wanted} when {} can be checked for etcd v2 data. If the members can't \
-         start with their old version, set the annotation {SKIP_SNAPSHOT}",
+        "the members will change to etcd {wanted} after the check for etcd v2 data, which is waiting for these pods: \
+         {}. If the members can't start with their old version, annotate the Etcd with {SKIP_SNAPSHOT}=true, which \
+         also skips the check of pods that aren't serving",
         unsearched.join(", ")
     )))
 }
@@ -180,7 +181,7 @@ fn refused_for_v2_data(etcd: &Etcd, wanted: EtcdVersion, pod: &str, found: &str)
         description: format!(
             "the members keep their version, because etcd {wanted} can't start with the v2 data in pod {pod}: \
              {found}. Backups contain no v2 data. To drop the v2 data, stop the clients, run `druidctl snapshot \
-             {path}`, and rewind the cluster to the snapshot that the command prints"
+             {path}`, and then `druidctl rewind {path} --snapshot NAME` with the name of the new snapshot"
         ),
     }
 }
@@ -189,7 +190,8 @@ fn refused_for_v2_data(etcd: &Etcd, wanted: EtcdVersion, pod: &str, found: &str)
 async fn take_snapshot_before(ctx: StepContext<'_>, etcd: &Etcd, wanted: EtcdVersion) -> Progress {
     let not_changed = format!(
         "the members can't change to etcd {wanted} yet, because the snapshot that must precede the change isn't \
-         stored. To continue without one, set the annotation druid.gardener.cloud/skip-snapshot"
+         stored. To continue without that snapshot, annotate the Etcd with druid.gardener.cloud/skip-snapshot=true. \
+         Cause"
     );
     let purpose = Purpose::Version(wanted.release());
     match require_snapshot(ctx, etcd, purpose).await {

@@ -47,7 +47,8 @@ pub(super) async fn apply_service_account(
                 && !account.annotations().contains_key(PREPARED_ACCOUNT)
             {
                 let note = format!(
-                    "the restricted profile would refuse the ServiceAccount without the annotation {PREPARED_ACCOUNT}"
+                    "Druid's restricted policy profile would refuse the members' ServiceAccount, which Druid didn't \
+                     create: annotate the ServiceAccount with {PREPARED_ACCOUNT}=true"
                 );
                 let events = &ctx.operator.events;
                 events

@@ -78,12 +78,13 @@ impl Canaries {
     pub(super) fn why_ignored(&self, ctx: StepContext<'_>, etcd: &Etcd) -> Option<&'static str> {
         if is_canary(etcd) && ctx.operator.policy.is_restricted() {
             Some(
-                "other Etcds don't wait for this one, because under the restricted profile any tenant could set the label update-first",
+                "the label update-first is ignored in Druid's restricted policy profile, because any tenant could \
+                 set it: other Etcds get the update of Druid without waiting for this one",
             )
         } else {
             self.are_awaited(ctx, etcd).then_some(
-                "this Etcd gets the update of Druid before the Etcds with the label update-first, because it \
-                     was edited, or its update was requested",
+                "this Etcd gets the update of Druid before the Etcds with the label update-first, because the spec \
+                 of this Etcd was edited, or its update was requested",
             )
         }
     }

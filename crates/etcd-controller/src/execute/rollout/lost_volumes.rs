@@ -98,8 +98,8 @@ async fn execute(
         VolumeStep::Forget(member) => record_loss(ctx, etcd, member, None).await?,
         VolumeStep::Keep(member) => {
             let note = format!(
-                "the lost volume of member {} isn't replaced: no serving member belongs to the same cluster, so \
-                 the volume may contain the only copy of the data",
+                "the lost volume of member {} isn't replaced: it may contain the only copy of the data, because no \
+                 serving member has the same cluster ID",
                 member.name
             );
             warn_about(ctx.operator, etcd, member, "LostVolumeKept", note).await;

@@ -86,8 +86,8 @@ impl Obstacle {
     /// The API server would refuse the successor of a pod. This is reported at once.
     pub(super) fn refusal(refusal: &str) -> Self {
         let description = format!(
-            "outdated pods stay, because the API server would refuse the new ones: {refusal}. Correct the spec, \
-             or the admission policy or ResourceQuota that refuses the pods"
+            "outdated pods stay in place, because the API server would refuse the new ones: {refusal}. Correct the \
+             spec, or the admission policy or ResourceQuota that refuses the pods"
         );
         Self::new(POD_REFUSED.to_owned(), Duration::ZERO, POD_REFUSED, description)
     }

@@ -127,7 +127,8 @@ pub(super) async fn check(
     if let Some(misfit) = misfit.filter(|_| is_tied_to_node) {
         if let Some(refusal) = try_create(&beside(client, etcd), &anywhere, true).await? {
             return Ok(Verdict::Refused(format!(
-                "the new pod doesn't fit on the member's node ({misfit}), and on other nodes {}",
+                "the new pod doesn't fit on the member's node ({misfit}), and can't be tested on another node, \
+                 because {}",
                 refused(&refusal)
             )));
         }

@@ -181,7 +181,10 @@ async fn transfer_leadership(
     Ok(match steward {
         Some(steward) => {
             let transferred = stewards.move_leader(&steward.target).await?;
-            format!("all members serve, and member {} leads now", transferred.leader)
+            format!(
+                "all members serve, and member {} is the new leader",
+                transferred.leader
+            )
         }
         None => "all members serve".to_owned(),
     })

@@ -111,7 +111,9 @@ impl Live {
         record: &LastServed,
         wanted: &Setup,
     ) -> Result<(), ReconcileError> {
-        info!("applying a change that was held back until its preflight pod passed or was skipped");
+        info!(
+            "applying a change that was held back: its test in the preflight pod has passed, or was skipped"
+        );
         let mut with_settings = self.config.clone();
         wanted.add_settings(&mut with_settings, &self.set)?;
         rewrite_config(ctx, etcd, &self.config, with_settings.clone()).await?;

@@ -125,8 +125,8 @@ fn failed(cause: &str) -> Progress {
     Progress::Blocked {
         code: "SnapshotBeforeMoveFailed",
         description: format!(
-            "the cluster can't move to the other operator yet, because the snapshot that must precede the move \
-             isn't stored. To continue without one, set the annotation {SKIP_SNAPSHOT}: {}",
+            "the cluster can't move to the other operator yet, because the snapshot that must precede the move isn't \
+             stored. To continue without that snapshot, annotate the Etcd with {SKIP_SNAPSHOT}=true. Cause: {}",
             cause.trim()
         ),
     }

@@ -16,9 +16,9 @@ pub enum ChildError {
     #[error(transparent)]
     ForeignClaim(#[from] ForeignClaim),
     #[error(
-        "ServiceAccount {0} doesn't belong to this Etcd, so Druid leaves it unchanged. If it was prepared for the \
-         members, annotate it with druid.gardener.cloud/prepared=true. Otherwise, or if it is the ServiceAccount \
-         named default, create the Etcd with another name"
+        "ServiceAccount {0} doesn't belong to this Etcd, so Druid leaves it unchanged. To let the members run with \
+         this ServiceAccount, annotate it with druid.gardener.cloud/prepared=true (not possible for the \
+         ServiceAccount named default). Otherwise, create the Etcd with another name"
     )]
     UnpreparedAccount(String),
     /// An earlier Etcd's object of the same name still has finalizers.
@@ -26,8 +26,8 @@ pub enum ChildError {
     PredecessorLeft(String),
     /// The pods are those of an unknown program.
     #[error(
-        "StatefulSet {0} wasn't created by Druid, and only the pods of etcd-druid can be taken over. Nothing is \
-         changed: leave the cluster to the operator that created it, and move its data with a backup"
+        "StatefulSet {0} was created by neither Druid nor etcd-druid, so Druid can't take it over, and leaves it \
+         unchanged. To move its data to Druid, restore a backup into an Etcd with another name"
     )]
     TakeoverUnsupported(String),
     /// Another program has written the object, or a version of Druid with another schema.

@@ -71,9 +71,9 @@ pub enum ValidateError {
     StewardOutdated(#[from] OutdatedSteward),
     /// Members that have started to form a cluster can't be left out of it.
     #[error(
-        "spec.replicas: the cluster is still forming with {running} members, and with only {replicas} it may \
-         never reach a majority: set replicas to {running}, and scale in when the cluster is serving. If the \
-         cluster can't form, set replicas to 0, and then to {replicas}"
+        "spec.replicas: the cluster is still forming with {running} members, and with only {replicas} it may never \
+         reach a majority: set replicas to {running}, and scale in when the cluster is serving. If the cluster \
+         can't form, start over: set replicas to 0, and then to {replicas}"
     )]
     NotFormed { replicas: u32, running: u32 },
     #[error("spec.etcd.extraOptions.{name}: {source}")]

@@ -42,7 +42,8 @@ pub(crate) fn check(options: &Map<String, Value>, spec: &EtcdSpec) -> Result<(),
     if let Some(file) = files.find(|file| !may_exist(Path::new(file), spec)) {
         let rule = format!(
             "names {file}, which etcd's container doesn't contain: mount the file with spec.etcd.volumeMounts. If \
-             an image or a webhook adds the file, set spec.etcd.image, which turns this check off"
+             the file comes from a custom image or an admission webhook, set spec.etcd.image: Druid then skips this \
+             check"
         );
         return refuse("auth-token", rule);
     }

@@ -122,7 +122,7 @@ pub(super) fn finding(
     }
     if circumstances.hibernates && STARTING.contains(&why) {
         return Some(Finding::Delay(format!(
-            "etcd in pod {name} is stopped for the final snapshot"
+            "etcd in pod {name} is stopped for the final snapshot before the hibernation"
         )));
     }
     let progress = last_progress(pod, report, why, circumstances);

@@ -56,8 +56,8 @@ pub(crate) async fn protect_secrets(
         .filter(|secret| secret.metadata.deletion_timestamp.is_some())
     {
         let note = format!(
-            "Secret {} was deleted, and its finalizer keeps it only as long as this Etcd needs it: save a copy, or \
-             create it again",
+            "Secret {} is marked for deletion, and will be gone as soon as this Etcd no longer needs it: save a copy \
+             now, so that you can create it again",
             secret.name_any()
         );
         let events = &ctx.operator.events;

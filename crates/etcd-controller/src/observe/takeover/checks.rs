@@ -120,8 +120,8 @@ impl Situation {
             ),
             (
                 !stores_as_specified(etcd, record),
-                "the members use a different backup store or user than the spec: let etcd-druid reconcile the Etcd, \
-                 or revert the change",
+                "the members use a different backup store or runAsRoot setting than the spec: let etcd-druid \
+                 reconcile the Etcd, or revert the change",
             ),
             (
                 !is_settled(set),
@@ -135,9 +135,9 @@ impl Situation {
             (
                 record.upgrades && !self.may_upgrade,
                 &format!(
-                    "the members run etcd 3.4, or their image doesn't show the version, and the upgrade to 3.5 \
-                     can't be undone: allow it with the annotation {ALLOW_UPGRADE}=true, or the chart value \
-                     takeover.allowEtcdUpgrade"
+                    "the takeover would upgrade the members to etcd 3.5, which can't be undone (they run etcd 3.4, \
+                     or their image doesn't show the version): allow the upgrade with the annotation \
+                     {ALLOW_UPGRADE}=true, or the chart value takeover.allowEtcdUpgrade"
                 ),
             ),
         ]);
@@ -171,9 +171,12 @@ impl Situation {
         let mut obstacles = messages_if([
             (
                 self.has_outgrown_etcd_druid(set, record),
-                "the members were upgraded to a newer etcd than etcd-druid's pods run",
+                "etcd was upgraded after the takeover, and etcd-druid's pods would run an older version",
             ),
-            (!is_idle, "a change of the spec or a recovery has to finish first"),
+            (
+                !is_idle,
+                "a change of the spec or a recovery of the cluster is in progress: wait until it has finished",
+            ),
             (
                 etcd.spec.backup.clone().readable_by_etcd_druid().compression()
                     == Some(CompressionPolicy::Zstd),
@@ -257,7 +260,8 @@ pub(crate) fn changed_fields(etcd: &Etcd, set: &StatefulSet, record: &Record) ->
     ]);
     (replicas(set) > 0 && !fields.is_empty()).then(|| {
         format!(
-            "etcd-druid's pods wouldn't include the change of {} since the takeover: revert that change",
+            "the hand-back restores the pod template from before the takeover, which lacks the later change of {}: \
+             revert that change",
             fields.join(", ")
         )
     })
@@ -278,7 +282,7 @@ pub(crate) fn differences(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Ve
         (record.upgrades, "etcd is upgraded to 3.5"),
         (
             !is_observed(etcd),
-            "changes of the spec that etcd-druid hasn't applied take effect",
+            "Druid applies the changes of the spec that etcd-druid hasn't applied yet",
         ),
         (
             spec.backup.store.is_none(),
@@ -292,8 +296,9 @@ pub(crate) fn differences(etcd: &Etcd, set: &StatefulSet, record: &Record) -> Ve
         (
             true,
             &format!(
-                "port {} needs a client certificate (except for full snapshots, if the etcd-controller's setting \
-                 anonymousSnapshots is on), and the sidecar's metrics are on port {}",
+                "requests to the sidecar's port {} need a client certificate (except requests for a full snapshot, \
+                 if the etcd-controller's setting anonymousSnapshots is on), and the sidecar's metrics move to port \
+                 {}",
                 spec.backup.port(),
                 port::STEWARD_HEALTH
             ),

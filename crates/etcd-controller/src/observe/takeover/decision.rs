@@ -111,7 +111,7 @@ pub(crate) fn sole_operator(etcd: &Etcd, is_druids: bool, now: Timestamp) -> Opt
         (
             True,
             sole_operator::STOPPED,
-            "etcd-druid no longer writes the status",
+            "etcd-druid seems to be stopped: it no longer writes the status of this Etcd",
         )
     };
     Some(Condition::new(sole_operator::TYPE, status, why, message))

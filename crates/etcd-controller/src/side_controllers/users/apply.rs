@@ -158,9 +158,9 @@ fn deferral(user: &EtcdUser, applied: &ApplyUsersResponse) -> Option<Fault> {
     let name = user.username();
     applied.deferred_users.contains(&name).then(|| {
         let cause = format!(
-            "user {name} already exists with another password or other permissions, and isn't changed while the \
-             cluster has voters outside this Etcd: copy the user's password into the Secret, or give the EtcdUser \
-             another name"
+            "user {name} already exists in etcd with another password or other permissions, and Druid doesn't change \
+             existing users while the cluster has voters outside this Etcd: copy the existing password into the \
+             EtcdUser's Secret, or give the EtcdUser another name"
         );
         Fault::new("InExistingCluster", cause)
     })

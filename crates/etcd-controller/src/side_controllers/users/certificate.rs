@@ -209,8 +209,9 @@ impl<'a> ClientPort<'a> {
                 names::issued_client_secret(&etcd),
             );
             format!(
-                "the issuer has a new CA, which the members trust once their own certificates are renewed: to renew \
-                 them now, delete the Secrets {server} and {client}, and run `druidctl reconcile {}/{etcd}`",
+                "the cert-manager issuer has a new CA, which the members won't trust until their own certificates \
+                 are renewed: to renew those certificates now, delete the Secrets {server} and {client}, and run \
+                 `druidctl reconcile {}/{etcd}`",
                 self.etcd.namespace().unwrap_or_default()
             )
         } else {

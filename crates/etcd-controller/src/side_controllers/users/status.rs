@@ -94,7 +94,8 @@ pub(super) async fn report(
             unready(!access.is_meant_to_be_enforced),
             condition::AUTHENTICATION_OFF,
             format!(
-                "Secret {secret} is written, but Etcd {etcd} checks no permissions: set spec.etcd.authentication to true"
+                "Secret {secret} is written, but its permissions aren't enforced, because authentication is off in \
+                 Etcd {etcd}: set spec.etcd.authentication to true"
             ),
         ),
         Ok(access) if access.needs_certificate => (
