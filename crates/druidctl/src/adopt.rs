@@ -256,8 +256,8 @@ impl Args {
         if self.abort {
             let left = counted(facts.source.ordinals().len(), "remaining member");
             format!(
-                "Etcd {etcd} will be deleted. StatefulSet {set} will run the cluster alone, with its \
-                 {left}."
+                "Etcd {etcd} will be deleted. The cluster will then consist only of the {left} of StatefulSet \
+                 {set}."
             )
         } else {
             format!(
@@ -317,12 +317,13 @@ impl Args {
         }
         let summary = message.map(|message| match state {
             State::Ready if self.skip_trial => {
-                "The trial was skipped, so the Etcd is untested. To move the cluster anyway, add --move."
+                "Because of --skip-trial, the new Etcd's settings weren't tested. To move the cluster anyway, \
+                 add --move."
                     .to_owned()
             }
             State::Ready => findings.summary().to_owned(),
             State::UnderWay => {
-                format!("The move is paused. Resume it with --move, or undo it with --abort. Next: {message}")
+                format!("The move is paused. Resume it with --move, or undo it with --abort. Next step: {message}")
             }
             _ => qualify(message),
         });

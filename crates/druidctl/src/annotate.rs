@@ -63,9 +63,13 @@ impl Request {
             Self::Protect => (
                 annotation::DISABLE_PROTECTION,
                 None,
-                "no longer exempt from protection",
+                "no longer exempt from the protection against manual edits of its objects",
             ),
-            Self::Unprotect => (annotation::DISABLE_PROTECTION, Some(""), "exempt from protection"),
+            Self::Unprotect => (
+                annotation::DISABLE_PROTECTION,
+                Some(""),
+                "exempt from the protection against manual edits of its objects",
+            ),
         };
         target
             .patch(&json!({"metadata": {"annotations": {key: value}}}))

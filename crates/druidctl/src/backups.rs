@@ -136,8 +136,7 @@ pub(crate) async fn toolbox(target: &Target, pods: &[Pod]) -> Result<Box<Toolbox
     let mut toolbox = Toolbox::of(target).await?;
     if !has_store(&toolbox.container, store) {
         return refuse(format!(
-            "the pods of Etcd {0} aren't configured for the store in its spec yet: see \
-             `druidctl status {0}`",
+            "the pods of Etcd {0} don't use the current spec.backup.store yet: see `druidctl status {0}`",
             target.path()
         ));
     }

@@ -122,7 +122,7 @@ pub(crate) async fn wake_up(target: &Target) -> Result<Outcome> {
             .filter(|_| holds(etcd, all_members_ready::TYPE))
             .map(|error| {
                 let text = format!(
-                    "all members of {} serve, but {}",
+                    "all members of {} serve clients, but the rollout of their pods is blocked: {}",
                     target.path(),
                     error.description
                 );

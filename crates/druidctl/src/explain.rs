@@ -96,7 +96,9 @@ fn find_topic(text: &str) -> Result<&'static str> {
         .collect();
     let advice = match similar.iter().find(|name| name.len() == wanted.len()) {
         Some(name) => return Ok(name),
-        None if similar.is_empty() => "enter a part of the name to list similar names".to_owned(),
+        None if similar.is_empty() => {
+            "run `druidctl explain` with only a part of the name to list the names that contain it".to_owned()
+        }
         None => format!("try {}", similar.join(", ")),
     };
     refuse(format!("there is no reason, condition or alert {text}: {advice}"))

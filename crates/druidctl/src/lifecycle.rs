@@ -185,8 +185,8 @@ pub(crate) async fn takeover(connection: &Connection, args: &TakeoverArgs) -> Re
     let target = connection.etcd(&args.edit.name).await?;
     let Some(before) = target.etcd.condition(taken_over::TYPE) else {
         return refuse(format!(
-            "Etcd {} has no condition TakenOver: either etcd-druid didn't create this cluster, or Druid \
-             hasn't reconciled the Etcd yet",
+            "Etcd {} can't be taken over or handed back, because it has no condition TakenOver: either \
+             etcd-druid didn't create this cluster, or Druid hasn't reconciled the Etcd yet",
             target.name
         ));
     };

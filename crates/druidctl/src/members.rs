@@ -249,9 +249,11 @@ fn obstacle(etcd: &Etcd, pods: &[Pod], member: &Member, record: Option<&EtcdMemb
             Some(summary)
                 if has_reported_unique_data || MemberData::by_reason(&summary.reason).may_be_only_copy() =>
             {
-                "its volume has data that the others lack"
+                "its volume may contain data that the other members lack"
             }
-            _ if members_differ => "the members' data differs, and Druid replaces the damaged ones itself",
+            _ if members_differ => {
+                "the members' data is inconsistent, and Druid replaces the members with damaged data automatically"
+            }
             _ if etcd.recovery().is_some() => "a recovery is under way",
             _ if etcd.spec.replicas == 0 => "the Etcd is hibernated",
             _ if etcd

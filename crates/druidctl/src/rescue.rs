@@ -82,8 +82,8 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         "/etcd-steward --help"
     };
     let advice = format!(
-        "The pod mounts the volume at {} for {LIFETIME_HOURS} hours. Delete it soon: it can keep the\n\
-         member's next pod from starting.\n  `kubectl -n {namespace} exec -it {name} -c {CONTAINER} -- {example}`\n  `kubectl -n {namespace} delete pod {name}`",
+        "The pod mounts the volume at {} for {LIFETIME_HOURS} hours. Delete the pod when you are done,\n\
+         because it can keep the member's next pod from starting.\n  `kubectl -n {namespace} exec -it {name} -c {CONTAINER} -- {example}`\n  `kubectl -n {namespace} delete pod {name}`",
         path::DATA,
         namespace = scope.namespace,
     );

@@ -282,9 +282,9 @@ fn add_facts(page: &mut Page, report: &Report, now: Timestamp) {
                 .map(|oldest| format!("from {} ago ", age(oldest, now)))
                 .unwrap_or_default();
             Tone::Plain.of(if report.backups_current {
-                format!("reach {from}up to the latest write")
+                format!("available {from}up to the latest write")
             } else {
-                format!("reach {from}up to {} ago", age(last, now))
+                format!("available {from}up to {} ago", age(last, now))
             })
         }
     };

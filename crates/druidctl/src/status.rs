@@ -118,7 +118,7 @@ async fn read(connection: &Connection, scope: &Scope, selection: &Selection) -> 
     if !foreign.is_empty() {
         return refuse(format!(
             "the CRD of {} lacks Druid's fields, so the status is out of date: apply Druid's CRDs, or set \
-             the chart value keepCRDs",
+             keepCRDs=true in Druid's Helm chart",
             foreign.join(", ")
         ));
     }

@@ -239,8 +239,8 @@ pub(crate) async fn wait_until_running(scope: &Scope, name: &str) -> Result<()> 
             .is_some_and(|status| matches!(status.phase.as_deref(), Some("Failed" | "Succeeded")))
         {
             return refuse(format!(
-                "pod {name} has ended: {state}\nIf Druid was updated and this Etcd's pods weren't, \
-                 reconcile the Etcd, and then run this command again."
+                "pod {name} has ended: {state}\nIf Druid was updated but this Etcd's pods still run the old \
+                 version, update the pods with `druidctl reconcile NAME`, and then run this command again."
             ));
         }
         let line = format!("pod {name}: {state}");

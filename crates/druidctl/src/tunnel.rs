@@ -23,7 +23,8 @@ pub(crate) async fn forward<T>(
         error => BoxError::from(error),
     })?;
     let forwarded = forwarder.take_stream(port).zip(forwarder.take_error(port));
-    let (stream, fault) = forwarded.ok_or("the port-forward connection has no stream for this port")?;
+    let (stream, fault) =
+        forwarded.ok_or("the port-forward to the pod was set up, but doesn't include the requested port")?;
     // The stream only ends if the port is closed. The kubelet says why.
     let result = work(stream).await;
     result.map_err(|error| fault.now_or_never().flatten().map_or(error, BoxError::from))

@@ -149,7 +149,7 @@ pub(crate) fn awaits_new_cluster(context: &TaskContext, unmet: &[TaskError], now
 pub(crate) fn has_supported_stewards(etcd: &Etcd) -> Result<(), TaskError> {
     if etcd.is_of_etcd_druid() {
         let message = format!(
-            "Etcd {} isn't taken over from etcd-druid: see its condition TakenOver",
+            "Etcd {} can't run tasks until Druid has taken it over from etcd-druid: see its condition TakenOver",
             etcd.name_any()
         );
         return Err(TaskError::permanent(NOT_READY_CODE, "NotTakenOver", message));
@@ -175,8 +175,8 @@ pub(crate) fn stewards_understand(
     stewards_have(
         members,
         PICK_TIMELINE,
-        "pick a timeline: update the Etcd's pods to this version of Druid, or name a snapshot instead of a \
-         time or a revision",
+        "select backups by timeline, as the task requests: update the Etcd's pods to this version of Druid, or \
+         name a snapshot instead of a time or a revision",
     )
 }
 

@@ -38,7 +38,7 @@ use super::{
 };
 use crate::change::{activity, is_settled, spec_patch};
 
-const WAITING_FOR_DNS: &str = "DNS caches may still contain the old addresses";
+const WAITING_FOR_DNS: &str = "waiting for the old addresses to expire from DNS caches";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Next {
@@ -366,7 +366,8 @@ fn end_join(facts: &Facts) -> Next {
         );
     }
     if let Some(rollback) = facts.etcd.rollback() {
-        let remedy = "Fix the cause of this rollback, and then run this command again.";
+        let remedy = "Druid has rolled the new pods back to their previous settings. Fix the cause, and then run \
+            this command again.";
         return Next::Blocked(vec![Reason::Pod.because(&rollback.message, remedy)]);
     }
     if !is_settled(&facts.etcd) {
@@ -384,14 +385,14 @@ pub(super) fn backward(facts: &Facts, is_dns_settled: bool) -> Next {
     let (source, name) = (&facts.source, facts.name());
     if !facts.has_begun() {
         return Next::Done(format!(
-            "StatefulSet {} runs the cluster, and no move is in progress. An aborted move leaves its \
-             volumes and backups behind.",
+            "StatefulSet {} runs the cluster, and no move is in progress. If you aborted a move, the new \
+             members' volumes and backups weren't deleted.",
             source.name
         ));
     }
     if source.ordinals().is_empty() || (facts.exists && facts.joined_ordinals().next().is_none()) {
         return Next::Blocked(vec![Reason::TooLate.because(
-            "no old member is left to take the cluster back",
+            "the move can't be aborted, because no old member is left in the cluster",
             "Finish the move with --move.",
         )]);
     }

@@ -115,7 +115,8 @@ pub(super) fn overridden(facts: &Facts) -> Vec<String> {
         );
         (written != own).then(|| {
             format!(
-                "Your manifest specifies {written} for the field {}, but druidctl uses {own} instead.",
+                "Your manifest specifies {written} for the field {}, but druidctl sets this field itself, and \
+                 uses {own} instead.",
                 path.join(".")
             )
         })
@@ -136,8 +137,9 @@ pub(super) fn check_fields(refusal: &str, written: &Value) -> Result<()> {
     let is_in_list = (1..path.len()).any(|length| at(written, &path[..length]).is_array());
     if at(written, &path).is_null() && !is_in_list {
         return refuse(format!(
-            "the installed version of Druid doesn't know the field {field:?}, which is needed for a setting \
-             of the old pods: update Druid, or set `{outside_lists}: null` in your Etcd manifest (-f)"
+            "the installed version of Druid doesn't know the field {field:?}, which is needed to carry over a \
+             setting of the old pods: update Druid, or drop the setting with `{outside_lists}: null` in your \
+             Etcd manifest (-f)"
         ));
     }
     refuse(format!(

@@ -37,8 +37,8 @@ fn pod_names(facts: &Facts) -> Option<String> {
     let example = format!("{}.{}", source.pod_name(source.ordinals().start), source.service);
     if !clients::redirects_pod_names(facts) {
         let why = if facts.objects.may_write_slices {
-            "or pass --pod-names. With that flag, a later `helm upgrade` would run the chart's upgrade \
-             hook, which removes the new members"
+            "or pass --pod-names to point the names at the new members. If you pass that flag, don't run `helm \
+             upgrade` afterwards: the old chart's upgrade hook would remove the new members from the cluster"
         } else {
             "or get the permission to write EndpointSlices"
         };
@@ -158,7 +158,8 @@ fn settings(facts: &Facts) -> Vec<String> {
     let blanks = file::blanks(facts).join(", ");
     if !blanks.is_empty() {
         found.push(format!(
-            "Your manifest has no value for {blanks}. Check the indentation of the next line."
+            "Your manifest has no value for {blanks}. If the lines below such a field belong to it, indent them \
+             further."
         ));
     }
     if facts.source.option("advertise-client-urls").is_none() {
@@ -182,8 +183,9 @@ fn nodes(facts: &Facts) -> Option<String> {
         .first()?;
     (usize::try_from(spec.replicas).ok()? > old).then(|| {
         format!(
-            "The podAntiAffinity requires nodes with {} different values of the label {}, whereas the old \
-             pods required only {old}. If your nodes have fewer different values, the move can't finish.",
+            "The podAntiAffinity of the new pods requires nodes with {} different values of the label {}, \
+             whereas the old pods required only {old}. If your nodes have too few different values, a new pod \
+             stays Pending, and the move can't finish.",
             spec.replicas, term.topology_key
         )
     })
@@ -193,8 +195,8 @@ fn surplus(facts: &Facts) -> Option<String> {
     let fields = file::surplus(facts).join(", ");
     (!fields.is_empty() && facts.has_begun() && !facts.source.ordinals().is_empty()).then(|| {
         format!(
-            "Etcd {} keeps {fields}, which your manifest doesn't set. To remove a field, edit the Etcd with \
-             kubectl.",
+            "Etcd {} keeps {fields}, which your manifest doesn't set, because druidctl doesn't remove fields \
+             from an existing Etcd. To remove a field, edit the Etcd with kubectl.",
             facts.name()
         )
     })

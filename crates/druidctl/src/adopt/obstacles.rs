@@ -183,9 +183,9 @@ fn of_authentication(facts: &Facts) -> Vec<Obstacle> {
         && is_wanted != facts.has_authentication()
     {
         let effect = if is_wanted {
-            "on, and lock the clients out"
+            "on, which would lock out clients that have no login"
         } else {
-            "off, and let everybody in"
+            "off, which would give every client full access"
         };
         wrong(
             format!("the Etcd would switch authentication {effect}"),

@@ -199,7 +199,9 @@ async fn create(scope: &Scope, facts: &Facts) -> Result<String> {
 /// Returns the Etcd once the etcd-controller has applied it, or isn't going to.
 async fn await_applied(scope: &Scope, name: &str, uid: &str) -> Result<Box<Etcd>> {
     let progress = Progress::start();
-    progress.show_on_terminal(&format!("testing Etcd {name} with zero replicas"));
+    progress.show_on_terminal(&format!(
+        "checking that Druid can apply Etcd {name}, without starting any members"
+    ));
     let has_result = |etcd: &Etcd| is_applied(etcd) || has_failed(etcd);
     let etcd = await_state(scope, name, uid, CONTROLLER_TIMEOUT, has_result).await?;
     if has_failed(&etcd) {

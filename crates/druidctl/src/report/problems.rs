@@ -260,7 +260,10 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         .as_ref()
         .and_then(|status| status.backup_proof.as_ref());
     if let Some(proof) = proof.filter(|proof| proof.verdict.is_failure()) {
-        let next = format!("Run `druidctl snapshot {name}`, and then `druidctl backups prove {name}`.");
+        let next = format!(
+            "Take a new snapshot with `druidctl snapshot {name}`, and then repeat the test \
+             restore with `druidctl backups prove {name}`."
+        );
         problems.push(Problem::new(
             PROOF,
             proof.verdict.as_str(),

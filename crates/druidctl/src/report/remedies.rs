@@ -51,7 +51,8 @@ pub(super) fn sharpen(report: &mut Report, etcd: &Etcd, members: &[&EtcdMember])
         {
             problem.next_step = Some(step);
         } else if problem.reason == ready::QUORUM_LOST && !is_any_member_gone(etcd) {
-            problem.next_step = Some("Keep all volumes, and fix the cause that is shown below.".to_owned());
+            problem.next_step =
+                Some("Don't delete any volumes. Fix the members' problems that are listed below.".to_owned());
         }
     }
 }
@@ -71,8 +72,8 @@ fn of_cause(problem: &Problem, etcd: &Etcd, database: u64) -> Option<String> {
 
 pub(super) fn close_ports(etcd: &Etcd) -> String {
     if etcd.spec.network_policy.is_some() {
-        return "Access will be restricted once the spec is applied. The peer port stays open until all members \
-             of the cluster belong to this Etcd".to_owned();
+        return "Access will be restricted once spec.networkPolicy is applied. The peer port stays open while the \
+            cluster includes members that this Etcd doesn't manage".to_owned();
     }
     let command = patch(etcd, &json!({"networkPolicy": {"enabled": true}}));
     format!("If all clients are in the Etcd's namespace, restrict access with {command}")
@@ -142,8 +143,8 @@ fn more_memory(etcd: &Etcd, container: Option<&str>, database: u64) -> String {
 
 fn open_port(etcd: &Etcd) -> String {
     format!(
-        "All members run, and have their data. Open port {} between their pods, in the nodes' firewall or in a policy that \
-         `kubectl -n {} describe networkpolicies` shows.",
+        "All members run, and have their data. Open port {} for traffic between their pods: check the nodes' \
+         firewall, and the policies that `kubectl -n {} describe networkpolicies` shows.",
         etcd.spec.etcd.server_port(),
         etcd.namespace_any()
     )
@@ -239,7 +240,7 @@ mod tests {
     fn an_outage_gets_the_step_of_the_fault_that_all_members_have() {
         for (reasons, expected) in [
             (["VolumeUnwritable", "VolumeUnwritable"], "enlarge it"),
-            (["VolumeUnwritable", "NoLeader"], "Keep all volumes"),
+            (["VolumeUnwritable", "NoLeader"], "Don't delete any volumes"),
             (["DataLost", "NoLeader"], "druidctl recover"),
         ] {
             let members =

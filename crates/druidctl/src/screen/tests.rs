@@ -27,7 +27,7 @@ main-1  Follower  Serving  3.6.6    2Gi  1.5Gi   0
 main-2  Follower  Serving  3.6.6    2Gi  1.5Gi   0
 
 Database      █████░░░░░░░░░░░░░░░  25% of the quota: 2Gi of 8Gi, 1.5Gi in use
-Backups       reach from 7h ago up to 12s ago
+Backups       available from 7h ago up to 12s ago
 Proof         restorable, proven 3h ago, a restore takes 12s
 Certificates  the first expires in 30d, on 2026-01-31
 ";

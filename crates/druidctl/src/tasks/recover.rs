@@ -69,7 +69,8 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     let wanted = match wanted {
         _ if offered.is_empty() => {
             return refuse(
-                "neither a member nor the backups can be used for a recovery, so nothing was changed",
+                "neither a member's volume nor the backups contain usable data for a recovery, so nothing was \
+                 changed",
             );
         }
         Some(wanted) => wanted,

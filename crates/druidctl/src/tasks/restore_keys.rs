@@ -106,8 +106,9 @@ async fn restore(
     let target = connection.etcd(&task.name).await?;
     if task.mode.dry_run {
         output::note(
-            "This task only creates a preview. To write the keys, create a second task with this task's \
-             status.result.restoreKeys.preview in its field `consent`.",
+            "This task only creates a preview. To write the keys, create a second task with the same settings, \
+             and approve the preview by copying this task's status.result.restoreKeys.preview to \
+             spec.config.restoreKeys.consent of the second task.",
         );
         return task.run(&target, "look", &json!({"restoreKeys": config})).await;
     }
@@ -159,7 +160,7 @@ async fn restore(
 /// The names of the task's keys. Its status lacks them, so they are fetched from the pod whose steward has done the work.
 /// Without them, the numbers are still worth showing.
 async fn key_names(target: &Target, task: &EtcdOpsTask) -> KeyNames {
-    let mut cause = "the pod whose steward ran the task is gone, or hasn't been updated".to_owned();
+    let mut cause = "the pod that ran the task is gone, or runs an older version of Druid".to_owned();
     let pods = target.pods().await.unwrap_or_else(|error| {
         cause = error.to_string();
         Vec::new()

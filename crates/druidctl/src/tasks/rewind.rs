@@ -72,8 +72,9 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     };
     if args.task.mode.dry_run {
         output::note(
-            "This task only rehearses the rewind. To rewind the cluster, create a second task with this \
-             task's status.result.rewind.loss in its field `consent`.",
+            "This task only tests the rewind, and shows which writes would be lost. To rewind the cluster, \
+             create a second task with the same settings, and accept the loss by copying this task's \
+             status.result.rewind.loss to spec.config.rewind.consent of the second task.",
         );
         return args.task.run(&target, "look", &json!({"rewind": config})).await;
     }

@@ -143,7 +143,7 @@ fn obstacle(etcd: &Etcd) -> Option<String> {
         .find_map(|type_| match etcd.condition(type_) {
             Some(condition) if condition.is_true() => None,
             Some(_) => Some(format!("the condition {type_} wasn't True")),
-            None => Some(format!("the custodian hadn't reported the condition {type_}")),
+            None => Some(format!("the Etcd had no condition {type_} yet")),
         })
 }
 

@@ -90,7 +90,10 @@ fn done(compacted: Compacted, progress: &mut TaskProgress) -> Execution {
 
 /// What a restore gains from the new snapshot, which needn't be smaller than those that it replaces.
 fn describe_gain(replaced: usize, saved_bytes: u64) -> String {
-    let gain = format!("a restore reads this snapshot instead of {}", snapshots(replaced));
+    let gain = format!(
+        "a restore now needs only this snapshot instead of {}",
+        snapshots(replaced)
+    );
     match saved_bytes {
         0 => gain,
         1 => format!("{gain}, which saves 1 byte"),
@@ -110,16 +113,20 @@ mod tests {
     #[test]
     fn the_gain_has_singulars_and_no_saving_of_zero() {
         for (replaced, saved_bytes, expected) in [
-            (1, 0, "a restore reads this snapshot instead of 1 snapshot"),
+            (
+                1,
+                0,
+                "a restore now needs only this snapshot instead of 1 snapshot",
+            ),
             (
                 1,
                 1,
-                "a restore reads this snapshot instead of 1 snapshot, which saves 1 byte",
+                "a restore now needs only this snapshot instead of 1 snapshot, which saves 1 byte",
             ),
             (
                 3,
                 512,
-                "a restore reads this snapshot instead of 3 snapshots, which saves 512 bytes",
+                "a restore now needs only this snapshot instead of 3 snapshots, which saves 512 bytes",
             ),
         ] {
             assert_eq!(describe_gain(replaced, saved_bytes), expected);

@@ -52,7 +52,7 @@ impl Handler for EtcdCopyBackups {
         let task = &context.task;
         let config = own_config(task.spec.config.etcd_copy_backups.as_ref())?;
         let activity = match &config.wait_for_final_snapshot {
-            Some(wait) if wait.enabled => "copying after the final snapshot",
+            Some(wait) if wait.enabled => "waiting for the source cluster's final snapshot, and then copying",
             _ => "copying",
         };
         Ok(

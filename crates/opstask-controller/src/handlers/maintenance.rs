@@ -234,8 +234,8 @@ fn config(context: &TaskContext) -> Result<&OnDemandMaintenanceConfig, TaskError
 /// Fails if Druid has created the task, and its reason has lapsed while it waited in the queue.
 fn still_due(task: &EtcdOpsTask, etcd: &Etcd) -> Result<(), TaskError> {
     if is_outdated(task, etcd, clock::now()) {
-        let message = "the automatic defragmentation is no longer due: the task has waited past its scheduled time, \
-             or the Etcd's schedule or threshold has changed";
+        let message = "the automatic defragmentation is no longer due: the task has waited too long after its \
+            scheduled time, or the Etcd's defragmentation schedule or threshold has changed";
         return Err(TaskError::permanent(
             ERROR_CODE,
             "NoLongerDue",
@@ -262,8 +262,8 @@ fn not_corrupt(etcd: &Etcd) -> Result<(), TaskError> {
 /// Fails if the task would defragment the only member, unless it accepts that outage with `force`.
 fn no_outage(etcd: &Etcd, config: &OnDemandMaintenanceConfig) -> Result<(), TaskError> {
     if preconditions::has_one_member(etcd) && config.defragments() && config.force != Some(true) {
-        let message = "the cluster is unavailable while its only member is defragmented: set force to \
-             accept this outage";
+        let message = "the cluster would be unavailable while its only member is defragmented: to accept this \
+            outage, set spec.config.onDemandMaintenance.force in a new task";
         return Err(TaskError::permanent(
             ERROR_CODE,
             "OutageNotAccepted",

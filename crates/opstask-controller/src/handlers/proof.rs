@@ -219,7 +219,7 @@ impl VerifyBackups {
         Ok(match taken {
             ControlFlow::Break(running) => running,
             ControlFlow::Continue(_) => progress.complete(
-                "the backups contain the revision at which the cluster's data was hashed".to_owned(),
+                "the backups include all writes up to the revision that will be compared".to_owned(),
             ),
         })
     }
@@ -352,8 +352,8 @@ fn check_same_folder(context: &TaskContext, etcd: &Etcd) -> Result<(), TaskError
         .any(|time| started.duration_since(time.0) < STATUS_LAG);
     if is_local && etcd.intended_members().len() > 1 && has_new_leader {
         return Err(disturbed(
-            "the Local store on the Job's node looks damaged, but the leader has just changed, so the \
-             newest backups may be on another node",
+            "the backups (provider Local) on the node that ran the test restore look damaged, but the leader has \
+             just changed, so the newest backups may be on another node",
         ));
     }
     Ok(())

@@ -134,8 +134,9 @@ impl Handler for QuorumLossRecovery {
             return self.inspect(context, etcd, progress).await;
         }
         if config(task)?.source.is_none() {
-            let advice =
-                "nothing was changed. To recover, create a task with one of the sources in status.result";
+            let advice = "nothing was changed. To recover, choose a source from \
+                 status.result.quorumLossRecovery.options, and set it as \
+                 spec.config.quorumLossRecovery.source in a new task";
             return Ok(Execution::Done(format!("{}: {advice}", progress.message)));
         }
         if progress.enter(STOP) {
@@ -370,7 +371,8 @@ pub(super) fn surviving_data<'a>(context: &'a TaskContext, members: &'a [Member]
 /// The task's lock. Fails if the lock is gone, because removing it aborts the recovery.
 pub(super) fn require_own_lock<'a>(task: &EtcdOpsTask, etcd: &'a Etcd) -> Result<&'a Recovery, TaskError> {
     own_recovery(task, etcd).ok_or_else(|| {
-        let message = "status.recovery of the Etcd was removed, so the members may have started again";
+        let message = "status.recovery of the Etcd was removed, which aborts this task: that field kept the \
+            members stopped, so they may have started again";
         TaskError::permanent(ERROR_CODE, "LockLost", message.to_owned())
     })
 }

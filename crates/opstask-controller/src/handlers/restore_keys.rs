@@ -209,7 +209,10 @@ impl RestoreKeys {
         let (summary, has_changes) = (summary(result, config), result.changed.count > 0);
         progress.message.clone_from(&summary);
         if config.exact == Some(true) && config.consent.is_some() && has_changes {
-            let message = format!("{summary}. The prefix therefore doesn't exactly match the backup");
+            let message = format!(
+                "{summary}. Clients changed keys after the preview, so the keys under the \
+                 prefix don't exactly match the backup"
+            );
             return Err(TaskError::permanent(ERROR_CODE, "NewerDataFound", message));
         }
         progress.complete(summary.clone());
@@ -217,8 +220,9 @@ impl RestoreKeys {
             summary
         } else {
             format!(
-                "{summary}. Nothing was changed: to apply these changes, create another task, and copy \
-                 status.result.restoreKeys.preview into its field consent"
+                "{summary}. Nothing was changed: to apply these changes, create another task with the same \
+                 settings, and approve the changes by copying this task's status.result.restoreKeys.preview to \
+                 spec.config.restoreKeys.consent of the new task"
             )
         }))
     }

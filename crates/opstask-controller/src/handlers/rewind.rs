@@ -188,8 +188,9 @@ impl Run<'_> {
         }
         if self.config.consent.is_none() {
             return Ok(Execution::Done(format!(
-                "{}. Nothing was changed: to rewind, create another task, and copy \
-                 status.result.rewind.loss into its field consent",
+                "{}. Nothing was changed: to rewind, create another task with the same settings, and accept the \
+                 data loss by copying this task's status.result.rewind.loss to \
+                 spec.config.rewind.consent of the new task",
                 progress
                     .steps
                     .last()
@@ -273,8 +274,8 @@ impl Run<'_> {
         }
         progress.message = match lock.phase {
             RecoveryPhase::Resuming => {
-                "no stopped member can store the latest writes in a snapshot yet, so all members are \
-                 started and then stopped again"
+                "starting and stopping all members once more, because no member is ready yet to store the latest \
+                 writes in a snapshot"
                     .to_owned()
             }
             _ => "waiting for the members to stop".to_owned(),

@@ -60,8 +60,8 @@ pub(crate) async fn take_turn(
         Ok(entries) => entries,
         Err(error) => {
             let message = format!(
-                "the task may have run before, but the record of earlier tasks is invalid: correct \
-                 or delete ConfigMap {CONFIG_MAP}: {error}"
+                "it is unknown whether this task has already run, because the record of earlier tasks is \
+                 invalid: correct or delete ConfigMap {CONFIG_MAP}: {error}"
             );
             return Ok(Some(already_run(message)));
         }
@@ -76,8 +76,8 @@ pub(crate) async fn take_turn(
     }
     Ok((holder != own).then(|| {
         already_run(format!(
-            "a task with this name was already run or rejected with intent generation {}: to run the task \
-             again, give it another name or a higher spec.intentGeneration",
+            "a task with this name was already run or rejected (spec.intentGeneration {}), and isn't repeated \
+             automatically: to run the task again, give it another name or a higher spec.intentGeneration",
             holder.intent.generation
         ))
     }))

@@ -126,8 +126,10 @@ impl TaskJobs {
                 Ok(STARTUP_TIME)
             }
             Start::Queued => {
-                progress.message =
-                    format!("waiting for one of {MAX_RUNNING_JOBS} Jobs of other tasks to finish");
+                progress.message = format!(
+                    "waiting for another task's Job to finish, because at most {MAX_RUNNING_JOBS} Jobs \
+                     run at a time"
+                );
                 Ok(QUEUE_POLL_INTERVAL)
             }
             Start::NameTaken => {

@@ -122,7 +122,7 @@ pub(crate) fn check(
         OperationState::Failed => failure(code, steward, &operation),
         OperationState::Cancelled => {
             let message = format!(
-                "the operation was cancelled at the steward in pod {}",
+                "the operation that was running in pod {} was cancelled",
                 steward.pod
             );
             TaskError::transient(code, condition::CANCELLED, message)

@@ -88,17 +88,18 @@ pub(super) fn common_names(facts: &Facts) -> Option<Obstacle> {
         return None;
     }
     let gateway = if facts.etcd.spec.etcd.enable_grpc_gateway() {
-        ", and the JSON gateway refuses each certificate that has a common name"
+        ". Also, etcd's JSON gateway refuses any client certificate that has a common name"
     } else {
         ""
     };
     Some(Reason::CommonNames.because(
         format!(
-            "the new members run with client-cert-auth, unlike the old ones: a certificate whose common \
-             name is an etcd user ({:.200}) logs in as that user without the password{gateway}",
+            "the new members run with client-cert-auth, unlike the old ones: a client whose certificate has the \
+             name of an etcd user ({:.200}) as its common name logs in as that user without the \
+             password{gateway}",
             cluster.users.join(", ")
         ),
-        "Check that the CA hasn't issued a certificate with such a name to anybody else, and give clients \
-         of the gateway certificates without a common name. Then pass --accept-common-names.",
+        "Check that the CA hasn't issued a certificate with a user's name to anybody but that user, and give \
+         clients of etcd's JSON gateway certificates without a common name. Then pass --accept-common-names.",
     ))
 }

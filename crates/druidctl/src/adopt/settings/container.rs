@@ -52,7 +52,9 @@ fn of_container(account: &mut Account, source: &Source, key: &str, value: &Value
         "imagePullPolicy" if value != "IfNotPresent" => {
             account.dropped(key, "A node pulls etcd's image only if the image isn't present");
         }
-        "lifecycle" if !is_bitnamis(value) => account.dropped(key, "The new pods run no hooks"),
+        "lifecycle" if !is_bitnamis(value) => {
+            account.dropped(key, "The new pods don't run postStart or preStop hooks")
+        }
         "imagePullPolicy"
         | "lifecycle"
         | "livenessProbe"
@@ -77,7 +79,10 @@ fn resources(account: &mut Account, resources: &Value) {
         for (resource, amount) in entries(amounts) {
             let name = format!("resources.{bound}.{resource}");
             if resource == "ephemeral-storage" {
-                account.dropped(&name, "A limit would also apply to the steward's scratch space");
+                account.dropped(
+                    &name,
+                    "A limit on ephemeral storage would also apply to the temporary files of Druid's sidecar",
+                );
             } else {
                 account.carry(&name, &["etcd", "resources", bound, resource], amount);
             }
@@ -94,7 +99,7 @@ fn ports(account: &mut Account, source: &Source) {
             ),
             None => account.needless(
                 &format!("containerPort {}", port.container_port),
-                "etcd's options determine the ports on which etcd listens",
+                "Not needed, because a containerPort doesn't affect the ports on which etcd listens",
             ),
         }
     }

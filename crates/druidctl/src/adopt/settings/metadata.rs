@@ -35,9 +35,17 @@ pub(super) fn account_for(account: &mut Account, old: Old<'_>) {
     for (key, value) in entries(&old.source.manifest["spec"]["template"]["metadata"]["annotations"]) {
         let name = format!("annotation {key}");
         if key.starts_with("checksum/") || key.starts_with("kubectl.kubernetes.io/") {
-            account.needless(&name, "Druid decides when pods are replaced");
+            account.needless(
+                &name,
+                "Not needed, because this annotation only serves tools like Helm and \
+                 kubectl, and Druid replaces the pods itself",
+            );
         } else if key.starts_with("container.") {
-            account.dropped(&name, "The new pods run different containers");
+            account.dropped(
+                &name,
+                "Such an annotation applies to one container of the old pods, and the new \
+                 pods run different containers",
+            );
         } else if key == SCRAPE_PORT && value.as_str() != Some(&client_port) {
             account.carry(&name, &["annotations", key], port::ETCD_METRICS.to_string());
         } else {

@@ -144,7 +144,10 @@ fn other_option(account: &mut Account, old: Old<'_>, written: &Value, option: &s
         | "quota-backend-bytes"
         | "unsupported-arch" => {}
         _ if OFF.contains(&option) && !is_true(value) && value != "on" && value != "readonly" => {
-            account.needless(name, "This feature is off for the new members too");
+            account.needless(
+                name,
+                "Not needed, because the option switches off a feature that is already off for the new members",
+            );
         }
         "enable-pprof" => carry(account, option, true),
         "snapshot-count" => match value.parse::<i64>() {

@@ -60,7 +60,7 @@ fn of_pod(account: &mut Account, source: &Source, key: &str, value: &Value) {
             for name in names.filter(|name| *name != source.container.name) {
                 account.dropped(
                     &format!("{kind} {name}"),
-                    "The new pods run only etcd and its steward",
+                    "The new pods run only etcd and Druid's sidecar",
                 );
             }
         }
@@ -72,13 +72,20 @@ fn of_pod(account: &mut Account, source: &Source, key: &str, value: &Value) {
              spec.serviceAccount.annotations",
         ),
         "automountServiceAccountToken" | "enableServiceLinks" | "serviceAccountName" => {
-            account.needless(key, "etcd doesn't use Kubernetes' API or its variables");
+            account.needless(
+                key,
+                "Not needed, because etcd uses neither the Kubernetes API nor the environment \
+                 variables of Services",
+            );
         }
         "hostNetwork" if *value == true => account.dropped(
             key,
             "Clients can't reach the new members at the addresses of their nodes",
         ),
-        _ if is_default(key, value) => account.needless(key, "The new pods use the same value"),
+        _ if is_default(key, value) => account.needless(
+            key,
+            "Not needed, because the new pods have the same value by default",
+        ),
         _ => account.dropped(key, NO_FIELD),
     }
 }

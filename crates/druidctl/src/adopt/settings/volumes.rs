@@ -21,7 +21,10 @@ pub(super) fn account_for(account: &mut Account, source: &Source) {
             requested = data_claim(account, claim);
         } else {
             let name = format!("volumeClaimTemplate {}", name_of(claim));
-            account.dropped(&name, "Each new member has one volume");
+            account.dropped(
+                &name,
+                "Each new member has only one persistent volume, for its data",
+            );
         }
     }
     let advised = source.quota().map(EtcdSpec::advised_storage_capacity);
@@ -41,9 +44,16 @@ pub(super) fn account_for(account: &mut Account, source: &Source) {
                 "Each new member keeps its data in a claim of spec.storageClass",
             );
         } else if volume.empty_dir.is_some() {
-            account.needless(&name, "This volume is empty whenever a pod starts");
+            account.needless(
+                &name,
+                "Not needed, because an emptyDir has no lasting data to carry over",
+            );
         } else if mounts.any(|mount| source.reads_from(&mount.mount_path)) {
-            account.needless(&name, "This volume contains files that etcd's options refer to");
+            account.needless(
+                &name,
+                "The new pods don't mount this volume. It provides files for etcd's command \
+                 or options, and druidctl reports on each option separately",
+            );
         } else {
             account.dropped(
                 &name,
@@ -83,7 +93,10 @@ fn data_claim(account: &mut Account, claim: &Value) -> Option<u64> {
             "resources" => {}
             "storageClassName" => account.carry(&name(key), &["storageClass"], value),
             _ if *value == json!(["ReadWriteOnce"]) || value == "Filesystem" => {
-                account.needless(&name(key), "The new claims use the same value");
+                account.needless(
+                    &name(key),
+                    "Not needed, because the new claims have the same value by default",
+                );
             }
             _ => account.dropped(&name(key), NO_FIELD),
         }

@@ -76,7 +76,7 @@ fn an_unknown_field_is_told_from_other_refusals() {
     let refusal = refusal.replace("backup.stor", "imagePullSecrets");
     let error = file::check_fields(&refusal, &written).unwrap_err().to_string();
     assert!(
-        error.contains("update Druid, or set `spec.imagePullSecrets: null`"),
+        error.contains("update Druid, or drop the setting with `spec.imagePullSecrets: null`"),
         "{error}"
     );
 }
@@ -135,5 +135,8 @@ fn another_namespace_is_only_named() {
     let mut world = World::new(3);
     world.wishes.etcd = read("metadata: {namespace: other}\nspec: {}").unwrap();
     assert_eq!(world.facts().manifest["metadata"]["namespace"], "shop");
-    assert_eq!(world.notices("\"other\" as metadata.namespace").len(), 1);
+    assert_eq!(
+        world.notices("\"other\" for the field metadata.namespace").len(),
+        1
+    );
 }

@@ -242,7 +242,7 @@ fn common_names_begin_to_count_only_with_consent() {
     let found = of_start(&world.facts());
     assert_eq!(reasons(&world), [Reason::CommonNames]);
     for text in [
-        "(root, shop) logs in as that user without the password",
+        "(root, shop) as its common name logs in as that user without the password",
         "gateway refuses",
     ] {
         assert!(found[0].message.contains(text), "{found:?}");

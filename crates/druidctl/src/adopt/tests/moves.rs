@@ -194,7 +194,7 @@ fn no_pod_stops_while_anything_is_in_doubt() {
     let ready = before_first_stop();
     assert_eq!(
         forward(&ready.facts(), false),
-        Next::Wait("DNS caches may still contain the old addresses".to_owned())
+        Next::Wait("waiting for the old addresses to expire from DNS caches".to_owned())
     );
     let changes: [(Change, &str); 7] = [
         (

@@ -180,7 +180,7 @@ fn clients_hear_of_other_cas_and_of_lost_names() {
         changes_for_clients(&world.facts().source, cas, &certificate(names)).join("\n")
     };
     assert_eq!(changes(&cas[0], &["*.example.com", "192.0.2.1"]), "");
-    assert!(changes(&cas[0], &["main"]).contains("lacks 192.0.2.1, etcd.example.com, which"));
+    assert!(changes(&cas[0], &["main"]).contains("certificate: 192.0.2.1, etcd.example.com. Clients"));
     let replaced = changes(&cas[1], &["main"]);
     assert!(
         replaced.contains("lack a CA") && replaced.contains("trust a CA"),

@@ -86,10 +86,10 @@ async fn as_client(
         .await
     {
         findings.obstacles.push(Reason::Tls.because(
-            format!("Druid can't call the old members with the CA and the client certificate of \
-                 spec.etcd.clientUrlTls: {cause}"),
-            "Use the old members' CA. If they have authentication on, set spec.etcd.authSecretRef, or make the certificate's \
-             common name a user with the role root.",
+            format!("Druid can't connect to the old members with the CA and the client certificate of \
+                spec.etcd.clientUrlTls: {cause}"),
+            "Use the old members' CA. If etcd's authentication is on, set spec.etcd.authSecretRef, or make the \
+             certificate's common name a user with the role root.",
         ));
     }
     Ok(())
@@ -118,8 +118,8 @@ async fn as_peer(observer: &Observer, facts: &Facts, own: &Certificates, finding
         .filter_map(|option| Some(format!(" Their {option} admits only {}.", source.option(option)?)));
     findings.obstacles.push(Reason::Tls.because(
         format!(
-            "pod {} and a member with the certificates of spec.etcd.peerUrlTls don't accept each other: \
-             {cause}",
+            "a test connection to the peer port of old pod {} failed with the certificates of \
+             spec.etcd.peerUrlTls: {cause}",
             member.pod
         ),
         format!(
@@ -162,8 +162,8 @@ pub(in crate::adopt) fn changes_for_clients(source: &Source, cas: &str, server: 
     });
     if !lost.is_empty() {
         found.push(format!(
-            "The new members' certificate lacks {}, which the old one has. Clients that connect to such a \
-             name will reject the certificate.",
+            "The new members' certificate lacks these names of the old members' certificate: {}. Clients that \
+             connect to such a name will reject the certificate.",
             Vec::from_iter(lost).join(", ")
         ));
     }

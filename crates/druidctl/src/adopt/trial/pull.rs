@@ -85,8 +85,8 @@ pub(super) fn judge(
             findings.not_tried(&format!("Image {image}"), &cause);
         } else {
             findings.warnings.push(format!(
-                "Image {image} can't be pulled. The current nodes have a copy, but a new node can't run a \
-                 member without one."
+                "Image {image} can't be pulled. The current nodes have a copy, but a member can't start on a \
+                 node that is added later and lacks the image."
             ));
         }
         return true;

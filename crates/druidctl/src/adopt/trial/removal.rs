@@ -47,8 +47,8 @@ pub(in crate::adopt) async fn clean_up(
         .await
         .unwrap_or_else(|_| {
             refuse(format!(
-                "the trial's Etcd, pod or Certificates still exist after {CONTROLLER_TIMEOUT:?}: check \
-                 their finalizers, and run the command again"
+                "the temporary Etcd, pod or Certificates that druidctl created for its checks still aren't \
+                 deleted after {CONTROLLER_TIMEOUT:?}: check their finalizers, and run the command again"
             ))
         })
 }

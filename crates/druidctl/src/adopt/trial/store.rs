@@ -80,7 +80,8 @@ async fn probe(scope: &Scope, pod: &str, store: &StoreSpec, role: Option<&str>) 
 /// Adds what the steward's `output` says about the store in this field. Pure.
 pub(in crate::adopt) fn judge(field: &str, output: &[u8], facts: &Facts, findings: &mut Findings) {
     let Ok(answer) = serde_json::from_slice::<Answer>(output) else {
-        let cause = "the steward in the test pod printed no result. Test the store yourself";
+        let cause = "the check in the test pod printed no result. Check yourself that the backup store is \
+            accessible";
         return findings.not_tried(field, cause);
     };
     let mut block =

@@ -159,7 +159,7 @@ fn a_missed_time_stays_on_record_until_another_is_dealt_with() {
     assert_eq!(cluster.at("05:00", "Succeeded"), "");
     assert_eq!(
         missed(&cluster),
-        "2026-01-02T03:00:00Z: the custodian hadn't reported the condition AllMembersReady"
+        "2026-01-02T03:00:00Z: the Etcd had no condition AllMembersReady yet"
     );
     cluster.etcd.spec.etcd.defragmentation_schedule = serde_json::from_value(json!("0 6 * * *")).unwrap();
     assert_eq!(cluster.at("06:00", "Succeeded"), "Scheduled");

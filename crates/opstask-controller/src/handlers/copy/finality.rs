@@ -30,8 +30,8 @@ pub(super) fn confirm(config: &EtcdCopyBackupsConfig, etcds: &[Etcd]) -> Result<
         return Ok(false);
     }
     let message = format!(
-        "the copied final snapshot may be outdated, because Etcd {} is still running and its condition \
-         BackupReady isn't True: hibernate the Etcd, and copy again",
+        "the snapshot that was copied as the cluster's final state may lack newer writes, because Etcd {} is \
+         still running and its condition BackupReady isn't True: hibernate the Etcd, and copy again",
         etcd.name_any()
     );
     Err(TaskError::permanent(ERROR_CODE, "NoFinalSnapshot", message))

@@ -113,7 +113,8 @@ impl<'a> Offer<'a> {
             check,
             gap: (!damage.is_empty()).then(|| {
                 format!(
-                    "{damage:.1000}. To restore the undamaged part, set minRevision to {}",
+                    "{damage:.1000}. To restore the undamaged part, set \
+                     spec.config.quorumLossRecovery.minRevision to {}",
                     check.revision
                 )
             }),

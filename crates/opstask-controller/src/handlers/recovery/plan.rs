@@ -113,9 +113,9 @@ impl<'a> SurvivingData<'a> {
         let awaits_all = awaits_all || self.members.iter().any(Member::is_validating);
         if unknown > tolerated || (unknown > 0 && awaits_all) {
             let message = format!(
-                "{states}. The members whose state is unknown may have newer data, or a quorum of their \
-                 own. If their volumes are lost, delete their claims and pods, so that they start with empty \
-                 volumes. If they have never run, set spec.replicas back to its previous value"
+                "{states}. The members whose state is unknown may have newer data, or a quorum of their own. If \
+                 their volumes are lost, delete their claims and pods, so that they start with empty volumes. If \
+                 they were added by a scale-out and have never run, set spec.replicas back to its previous value"
             );
             return Err(TaskError::transient(ERROR_CODE, "MembersUnknown", message));
         }
@@ -159,7 +159,8 @@ impl<'a> SurvivingData<'a> {
                 .any(|known| known.member == member && known.revision >= revision);
             if revision > chosen && !was_known {
                 let message = format!(
-                    "{} has revision {revision}, which wasn't known when the source with revision {chosen} was chosen: {}",
+                    "{} turns out to have data up to revision {revision}, but the chosen recovery source ends at \
+                     revision {chosen}, so the newer writes would be lost: {}",
                     member.as_deref().unwrap_or("the store"),
                     describe(self.members)
                 );
@@ -210,7 +211,8 @@ impl<'a> SurvivingData<'a> {
             if option.revision.is_some() && !self.is_current(data) {
                 let cluster = &data.cluster_id;
                 option.message = Some(format!(
-                    "data of another cluster, {cluster}: only used if the task names this member"
+                    "contains data of another cluster ({cluster}), so it is only used if \
+                     spec.config.quorumLossRecovery.survivor names this member"
                 ));
             }
             option
@@ -314,7 +316,8 @@ impl<'a> SurvivingData<'a> {
         let plan = checked_plan(offer.check);
         if config.plan.is_some() && config.plan != plan {
             let message = format!(
-                "{} doesn't match the restore plan in the task: status.result lists the current options",
+                "{} doesn't match the snapshots in the task's spec.config.quorumLossRecovery.plan: choose again \
+                 from status.result.quorumLossRecovery.options",
                 offer.name
             );
             return Err(TaskError::permanent(ERROR_CODE, CONSENT_MISMATCH, message));

@@ -72,8 +72,10 @@ pub(super) fn check_outage(
     };
     let step = progress.steps.last().map_or("", |step| &step.name);
     let cause = last.map_or(&progress.message, |error| &error.message);
-    let message =
-        format!("the step {step} wasn't done within {limit} seconds after the members were stopped: {cause}");
+    let message = format!(
+        "the rewind has reached its time limit for the outage: the step {step} wasn't done within \
+         {limit} seconds after the members were stopped: {cause}"
+    );
     Err(TaskError::permanent(
         ERROR_CODE,
         api::conditions::task::DEADLINE_EXCEEDED,

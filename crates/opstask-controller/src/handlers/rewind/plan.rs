@@ -188,13 +188,14 @@ pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<
         .plan
         .is_some_and(|shown| loss.plan.as_ref().is_none_or(|plan| plan.sha256 != shown.sha256))
     {
-        "other snapshots".to_owned()
+        "other snapshots than the rewind would restore now".to_owned()
     } else if consent.auth_revision != loss.auth_revision {
-        "other users, roles or passwords".to_owned()
+        "a state in which etcd had other users, roles or passwords".to_owned()
     } else if loss.last_revision > consent.last_revision && config.discard_later_writes != Some(true) {
         let message = format!(
-            "the task's field consent covers the writes up to revision {}, but clients have since written \
-             up to revision {}: stop the clients and confirm a new preview, or set discardLaterWrites",
+            "spec.config.rewind.consent accepts the loss of the writes up to revision {}, but clients have since \
+             written up to revision {}: stop the clients and confirm a new preview, or set \
+             spec.config.rewind.discardLaterWrites to discard the later writes too",
             consent.last_revision, loss.last_revision
         );
         return Err(TaskError::permanent(ERROR_CODE, NEWER_DATA_FOUND, message));
@@ -202,8 +203,8 @@ pub(super) fn check_consent(config: &RewindConfig, loss: &RewindLoss) -> Result<
         return Ok(());
     };
     let message = format!(
-        "the confirmation in the task's field consent was given for {other}: status.result.rewind.loss \
-         shows what would be lost now"
+        "the approval in spec.config.rewind.consent doesn't apply, because it was given for {other}: \
+         status.result.rewind.loss shows what would be lost now"
     );
     Err(TaskError::permanent(ERROR_CODE, CONSENT_MISMATCH, message))
 }

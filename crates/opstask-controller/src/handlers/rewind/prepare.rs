@@ -151,7 +151,8 @@ impl Run<'_> {
             };
             set_recovery(&self.recovery.client, self.etcd, Some(&lock)).await?;
         }
-        Ok(progress.complete("confirmed that only the previewed writes are discarded".to_owned()))
+        Ok(progress
+            .complete("checked that the rewind discards only writes whose loss you have accepted".to_owned()))
     }
 
     /// Fails the task if the member that has rehearsed can't write to the store any more. No other member takes its
