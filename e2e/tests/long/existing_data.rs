@@ -158,7 +158,7 @@ async fn three_members_join_an_existing_cluster_and_go_on_without_it() -> anyhow
         let mut hibernated = manifest.clone();
         hibernated["spec"]["replicas"] = json!(0);
         ns.apply::<Etcd>(&hibernated).await?;
-        ns.wait_for_error("t1", "may need this Etcd for its quorum")
+        ns.wait_for_error("t1", "may lose its quorum when this Etcd")
             .await?;
         ns.start_etcd(&manifest).await?;
 

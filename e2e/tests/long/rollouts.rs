@@ -87,7 +87,7 @@ async fn a_template_is_corrected_while_a_member_is_broken() -> anyhow::Result<()
         let has_led = events
             .iter()
             .filter_map(|event| event.message.as_deref())
-            .any(|note| note.starts_with(&second) && note.ends_with(" leads now"));
+            .any(|note| note.starts_with(&second) && note.ends_with(" is the new leader"));
         ensure!(
             order[0] == victim && !has_led,
             "{victim} was broken: {order:?}, {events:?}"

@@ -175,7 +175,7 @@ edits:
   instead: [{spec: {priorityClassName: system-cluster-critical}}, {spec: {priorityClassName: ""}}]
 - edit: {spec: {maintenance: {timeWindow: {begin: 220000+0000, end: 220000+0000}}}}
   field: spec.maintenance.timeWindow.end
-  advice: The longest is 000000+0000 to 235959+0000
+  advice: The longest window is 000000+0000 to 235959+0000
   instead: [{spec: {maintenance: {timeWindow: {begin: 220000+0000, end: 010000+0000}}}}]
 
 # --- etcd -------------------------------------------------------------------------------------------------

@@ -500,9 +500,9 @@ cases:
 - {about: a full snapshot, kind: EtcdOpsTask}
 - {about: a final snapshot, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {isFinal: true, timeoutSecondsFull: 120}}}}}
 - {about: a delta snapshot, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: delta, isFinal: false, timeoutSecondsDelta: 10}}}}}
-- {about: a final delta snapshot, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: delta, isFinal: true}}}}, refused: only a full snapshot can be final}
+- {about: a final delta snapshot, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: delta, isFinal: true}}}}, refused: moved or deleted) requires a full snapshot}
 - {about: a full snapshot that accepts fewer keys, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {acceptFewerKeys: true}}}}}
-- {about: a delta snapshot that accepts fewer keys, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: delta, acceptFewerKeys: true}}}}, refused: only a full snapshot can replace the earlier backups}
+- {about: a delta snapshot that accepts fewer keys, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: delta, acceptFewerKeys: true}}}}, refused: acceptFewerKeys requires a full snapshot}
 - {about: a snapshot of an unknown type, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: half}}}}, refused: 'supported values: "full", "delta"'}
 - {about: a full snapshot in too little time, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {timeoutSecondsFull: 60}}}}, refused: "should be greater than or equal to 120"}
 - {about: a delta snapshot in too little time, kind: EtcdOpsTask, with: {spec: {config: {onDemandSnapshot: {type: delta, timeoutSecondsDelta: 1}}}}, refused: "should be greater than or equal to 10"}

@@ -117,7 +117,7 @@ async fn history_that_backups_may_lack_is_kept() -> anyhow::Result<()> {
         ensure!(
             rig.members[0]
                 .steward_log()
-                .contains("history isn't compacted while it is unknown")
+                .contains("without compaction, because it is unknown")
         );
         Ok(())
     })

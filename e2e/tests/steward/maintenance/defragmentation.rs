@@ -39,7 +39,7 @@ async fn a_slow_member_is_defragmented_once() -> anyhow::Result<()> {
             .call("GET", &format!("/operations/{id}"))
             .await?;
         let message = operation["progress"]["message"].as_str().unwrap_or_default();
-        running += u32::from(message.contains("still running at the server"));
+        running += u32::from(message.contains("still running in etcd"));
         if operation["state"] != "Running" {
             break operation;
         }

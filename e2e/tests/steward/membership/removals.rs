@@ -72,7 +72,7 @@ async fn a_member_that_the_others_need_is_not_removed() -> anyhow::Result<()> {
         .await?
         .err()
         .context("it removed itself")?;
-    ensure!(own.message().contains("a member other than"), "{own:?}");
+    ensure!(own.message().contains("name of another member"), "{own:?}");
     rig.members[1].kill();
     // It may have led: then the others elect a leader first.
     rig.wait_until("it is refused", async || {

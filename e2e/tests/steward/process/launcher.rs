@@ -323,7 +323,7 @@ async fn a_preflight_fails_with_the_error_of_etcd_about_an_option() -> anyhow::R
     let errors = String::from_utf8_lossy(&refused.stderr);
     let verdict = errors.lines().last().unwrap_or_default();
     ensure!(
-        !refused.status.success() && verdict.contains("etcd doesn't start with its options"),
+        !refused.status.success() && verdict.contains("etcd doesn't start with the configured options"),
         "{errors}"
     );
     ensure!(fs::read_dir(folder.path())?.count() == 0, "its data is left");

@@ -203,14 +203,14 @@ async fn missing_keys_come_back_and_what_changed_after_the_preview_stays() -> an
                 overwrite: true,
                 ..request.clone()
             },
-            "(consent) was made for another",
+            "doesn't match the preview that",
         ),
         (
             RestoreKeysRequest {
                 prefix: "/".to_owned(),
                 ..request.clone()
             },
-            "(consent) was made for another",
+            "doesn't match the preview that",
         ),
         (self::request("/c/", 2), "no key had this prefix"),
         (self::request("/a/", 999), "read the backups"),

@@ -47,7 +47,7 @@ async fn later_keys_go_and_lasting_leases_come_back() -> Result<()> {
         overwrite: true,
         ..agreed.clone()
     };
-    expect_refusal(steward, &of_other_mode, "setting of overwrite or exact").await?;
+    expect_refusal(steward, &of_other_mode, "setting overwrite or exact").await?;
     for key in ["/a/edited-after", "/a/unseen"] {
         put_key(&mut client, key, "newest").await?;
     }
