@@ -52,8 +52,8 @@ impl Default for ControllerMetrics {
             ),
             pruned_answers: registry.add(
                 "etcddruid_pruned_answers",
-                "Number of API server responses that the controller rejected because the installed CRD lacks \
-                 Druid's fields",
+                "Number of times that the API server returned an object without Druid's fields, because the \
+                 installed CRD lacks them",
                 Counter::default(),
             ),
             registry,

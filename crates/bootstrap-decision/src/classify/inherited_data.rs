@@ -71,8 +71,8 @@ pub(super) fn compare(facts: &Facts, notes: &mut Vec<String>) -> NeedsInput<Opti
         (Some(found), _) => (
             found,
             format!(
-                "the data belongs to cluster {id}, but the backups belong to a later cluster. To continue \
-                 with this data, give the store another prefix"
+                "the data on this volume belongs to cluster {id}, but the backups belong to a cluster that \
+                 was formed later. To continue with the volume's data, change spec.backup.store.prefix"
             ),
         ),
         (None, Ok(timelines)) if cluster_ahead(facts, timelines) == Some(id.as_str()) => behind(),

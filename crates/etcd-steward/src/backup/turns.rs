@@ -209,7 +209,7 @@ impl Turns {
                 if self.endpoints.has_better().await {
                     info!(
                         url = self.endpoints.chosen().url,
-                        "switching to another etcd member, because the current member doesn't answer"
+                        "backing up from another etcd member, because the current member doesn't answer"
                     );
                     return;
                 }

@@ -281,7 +281,7 @@ impl Transfer<'_> {
         }
         // The original may be the one that is damaged.
         prepare::prove_intact(self.source, snapshot).await?;
-        warn!(name = %snapshot.name, "the target's snapshot or its manifest differs, replacing it");
+        warn!(name = %snapshot.name, "the target store's copy of a snapshot differs from the source, copying the snapshot again");
         Ok(())
     }
 

@@ -53,7 +53,7 @@ fn of_container(account: &mut Account, source: &Source, key: &str, value: &Value
             account.dropped(key, "A node pulls etcd's image only if the image isn't present");
         }
         "lifecycle" if !is_bitnamis(value) => {
-            account.dropped(key, "The new pods don't run postStart or preStop hooks")
+            account.dropped(key, "The new pods don't run postStart or preStop hooks");
         }
         "imagePullPolicy"
         | "lifecycle"
