@@ -478,8 +478,8 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: >-
-                        set etcdCompaction and etcdDefragmentation either in maintenanceType or next to
-                        it, not in both places
+                        set etcdCompaction and etcdDefragmentation either in maintenanceType or
+                        directly in onDemandMaintenance, not in both places
                       rule: "!has(self.maintenanceType) || (!has(self.etcdCompaction) && !has(self.etcdDefragmentation))"
                     - message: "nothing to do: set etcdCompaction or etcdDefragmentation to true"
                       rule: >-
@@ -533,10 +533,10 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - fieldPath: .isFinal
-                      message: "only a full snapshot can be final: set type to full, or remove isFinal"
+                      message: "isFinal (the last snapshot before the cluster is moved or deleted) requires a full snapshot: set type to full, or remove isFinal"
                       rule: self.type != 'delta' || !has(self.isFinal) || !self.isFinal
                     - fieldPath: .acceptFewerKeys
-                      message: "only a full snapshot can replace the earlier backups: set type to full, or remove acceptFewerKeys"
+                      message: "acceptFewerKeys requires a full snapshot: set type to full, or remove acceptFewerKeys"
                       rule: self.type != 'delta' || !has(self.acceptFewerKeys) || !self.acceptFewerKeys
                   onDemandSnapshotCompaction:
                     description: Compacts the stored snapshots into one full snapshot now.
@@ -587,7 +587,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - fieldPath: .survivor
-                      message: "a survivor is chosen only with source Survivor: set the source, or remove the survivor"
+                      message: "can only be set if source is Survivor: set source to Survivor, or remove survivor"
                       rule: "!has(self.survivor) || (has(self.source) && self.source == 'Survivor')"
                     - fieldPath: .minRevision
                       message: "minRevision needs a source: set source to Backup or Survivor"
@@ -626,7 +626,7 @@ spec:
                         x-kubernetes-validations:
                         - message: set only one of snapshot, revision and time
                           rule: "[has(self.snapshot), has(self.revision), has(self.time)].filter(is, is).size() < 2"
-                        - message: "a snapshot has only one timeline: remove timeline"
+                        - message: "timeline can't be combined with snapshot: remove timeline"
                           rule: "!has(self.snapshot) || !has(self.timeline)"
                       consent:
                         description: >-
@@ -707,7 +707,7 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: set one of prefix, key and objects
+                    - message: set exactly one of prefix, key and objects
                       rule: "[has(self.prefix), has(self.key), has(self.objects)].exists_one(set, set)"
                     - fieldPath: .at
                       message: "choose the state to restore the keys from: set snapshot, revision or time"
@@ -715,7 +715,7 @@ spec:
                         has(self.objects) || has(self.at) && (has(self.at.snapshot) ||
                         has(self.at.revision) || has(self.at.time))
                     - fieldPath: .exact
-                      message: exact is only for a prefix or a key
+                      message: exact can only be used with prefix or key, not with objects
                       rule: "!has(self.objects) || !has(self.exact) || !self.exact"
                   rewind:
                     description: Takes a running cluster back to a state in its backups.
@@ -811,7 +811,7 @@ spec:
                         x-kubernetes-validations:
                         - message: set only one of snapshot, revision and time
                           rule: "[has(self.snapshot), has(self.revision), has(self.time)].filter(is, is).size() < 2"
-                        - message: "a snapshot has only one timeline: remove timeline"
+                        - message: "timeline can't be combined with snapshot: remove timeline"
                           rule: "!has(self.snapshot) || !has(self.timeline)"
                     required:
                     - to

@@ -27,26 +27,26 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Quorate
       type: string
-    - description: members that serve, of those wanted
+    - description: serving members / desired members
       jsonPath: .status.membersReady
       name: Members
       type: string
-    - description: age of the newest point that backups cover
+    - description: age of the newest state that the backups can restore
       jsonPath: .status.lastBackupTime
       name: Backup
       type: date
-    - description: lowest version of etcd that runs
+    - description: lowest etcd version among the members
       jsonPath: .status.version
       name: Version
       type: string
-    - description: what needs attention most
+    - description: reason of the most urgent problem
       jsonPath: .status.reason
       name: Reason
       type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    - description: members wanted
+    - description: desired number of members
       jsonPath: .spec.replicas
       name: Replicas
       priority: 1
@@ -67,7 +67,7 @@ spec:
       name: Cluster ID
       priority: 1
       type: string
-    - description: version of etcd that the members change to
+    - description: etcd version that the members are changing to
       jsonPath: .status.targetVersion
       name: Target Version
       priority: 1
@@ -554,7 +554,7 @@ spec:
                         x-kubernetes-validations:
                         - message: must be a size like 512Mi, 8Gi or 1073741824
                           rule: isQuantity(string(self)) && !string(self).startsWith('-')
-                        - message: "must be at least 16Mi, since a full snapshot has to fit: is the unit missing?"
+                        - message: "must be at least 16Mi, since a full snapshot must fit on the volume: is the unit missing?"
                           rule: "!isQuantity(string(self)) || string(self).startsWith('-') || !quantity(string(self)).isLessThan(quantity('16Mi'))"
                       storageClass:
                         description: "Storage class of the volume. Default: the cluster's."
@@ -1084,7 +1084,7 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .garbageCollectionPeriod
-                  message: "must be longer than deltaSnapshotPeriod: raise this field or lower that one"
+                  message: "must be longer than deltaSnapshotPeriod: raise this field, or lower deltaSnapshotPeriod"
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (!has(self.garbageCollectionPeriod) ||
@@ -1092,7 +1092,7 @@ spec:
                     self.deltaSnapshotPeriod].exists(period, !period.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')) ||
                     duration(self.garbageCollectionPeriod) > duration(self.deltaSnapshotPeriod))
                 - fieldPath: .garbageCollectionPeriod
-                  message: "must be longer than deltaSnapshotPeriod: raise this field or lower that one"
+                  message: "must be longer than deltaSnapshotPeriod: raise this field, or lower deltaSnapshotPeriod"
                   rule: >-
                     (!has(self.garbageCollectionPeriod) || !has(self.deltaSnapshotPeriod) ||
                     [self.garbageCollectionPeriod, self.deltaSnapshotPeriod].exists(period,
@@ -1103,14 +1103,18 @@ spec:
                     !period.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')) ||
                     duration(oldSelf.garbageCollectionPeriod) > duration(oldSelf.deltaSnapshotPeriod))
                 - fieldPath: .maxBackupsLimitBasedGC
-                  message: "must be at least 1 with garbageCollectionPolicy LimitBased (the default): no backup would be left"
+                  message: >-
+                    must be at least 1 with garbageCollectionPolicy LimitBased (the default), or no
+                    backup would be left
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || ((has(self.garbageCollectionPolicy) &&
                     self.garbageCollectionPolicy != 'LimitBased') || !has(self.maxBackupsLimitBasedGC) ||
                     self.maxBackupsLimitBasedGC > 0)
                 - fieldPath: .maxBackupsLimitBasedGC
-                  message: "must be at least 1 with garbageCollectionPolicy LimitBased (the default): no backup would be left"
+                  message: >-
+                    must be at least 1 with garbageCollectionPolicy LimitBased (the default), or no
+                    backup would be left
                   rule: >-
                     ((has(self.garbageCollectionPolicy) && self.garbageCollectionPolicy !=
                     'LimitBased') || !has(self.maxBackupsLimitBasedGC) || self.maxBackupsLimitBasedGC > 0) ||
@@ -1167,13 +1171,13 @@ spec:
                     has(oldSelf.secondary.store.endpointOverride) || (has(oldSelf.store.endpointOverride) &&
                     oldSelf.store.endpointOverride != oldSelf.secondary.store.endpointOverride))
                 - fieldPath: .startEmptyIfDataLost
-                  message: "can't be combined with secondary, which may still have backups: remove one of them"
+                  message: "can't be combined with secondary, since the cluster could start empty although the secondary store may still contain backups: remove one of the two fields"
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (!has(self.secondary) || !has(self.startEmptyIfDataLost)
                     || !self.startEmptyIfDataLost)
                 - fieldPath: .startEmptyIfDataLost
-                  message: "can't be combined with secondary, which may still have backups: remove one of them"
+                  message: "can't be combined with secondary, since the cluster could start empty although the secondary store may still contain backups: remove one of the two fields"
                   rule: >-
                     (!has(self.secondary) || !has(self.startEmptyIfDataLost) ||
                     !self.startEmptyIfDataLost) || !(!has(oldSelf.secondary) || !has(oldSelf.startEmptyIfDataLost) ||
@@ -1671,13 +1675,17 @@ spec:
                         !(has(oldSelf.managed) || has(oldSelf.issuerRef) || !has(oldSelf.tlsCASecretRef) ||
                         !has(oldSelf.serverTLSSecretRef) || has(oldSelf.clientTLSSecretRef))
                     - fieldPath: .additionalNames
-                      message: "needs managed or issuerRef: put the names into your own certificate instead"
+                      message: >-
+                        can only be set with managed or issuerRef. If you provide the certificate
+                        yourself, put the names into it
                       optionalOldSelf: true
                       rule: >-
                         oldSelf.hasValue() || (!has(self.additionalNames) || has(self.managed) ||
                         has(self.issuerRef))
                     - fieldPath: .additionalNames
-                      message: "needs managed or issuerRef: put the names into your own certificate instead"
+                      message: >-
+                        can only be set with managed or issuerRef. If you provide the certificate
+                        yourself, put the names into it
                       rule: >-
                         (!has(self.additionalNames) || has(self.managed) || has(self.issuerRef)) ||
                         !(!has(oldSelf.additionalNames) || has(oldSelf.managed) || has(oldSelf.issuerRef))
@@ -1850,7 +1858,7 @@ spec:
                         must be a duration like 30s, 5m or 1h30m (units ns, us, ms, s, m, h; write a
                         day as 24h)
                       rule: self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')
-                    - message: "must be at least 1s: each heartbeat is a write to the API server"
+                    - message: "must be at least 1s: more frequent heartbeats would overload the API server"
                       rule: "!self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$') || duration(self) >= duration('1s')"
                   image:
                     description: "Image with an `etcd` binary. Default: the operator's."
@@ -2330,7 +2338,7 @@ spec:
                         must be a duration like 30s, 5m or 1h30m (units ns, us, ms, s, m, h; write a
                         day as 24h)
                       rule: self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')
-                    - message: "must be at least 1s: remove the field if lost volumes must stay"
+                    - message: "must be at least 1s: to never replace lost volumes, remove the field"
                       rule: "!self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$') || duration(self) >= duration('1s')"
                   timeWindow:
                     description: >-
@@ -2358,11 +2366,11 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - fieldPath: .end
-                      message: "must not be the same as begin: the window would be empty. The longest is 000000+0000 to 235959+0000"
+                      message: "must not be the same as begin: the window would be empty. The longest window is 000000+0000 to 235959+0000"
                       optionalOldSelf: true
                       rule: oldSelf.hasValue() || (self.begin != self.end)
                     - fieldPath: .end
-                      message: "must not be the same as begin: the window would be empty. The longest is 000000+0000 to 235959+0000"
+                      message: "must not be the same as begin: the window would be empty. The longest window is 000000+0000 to 235959+0000"
                       rule: (self.begin != self.end) || !(oldSelf.begin != oldSelf.end)
                 type: object
               memberNamePrefix:
@@ -2561,10 +2569,10 @@ spec:
                         ([has(self.snapshot), has(self.revision), has(self.time)].filter(is, is).size()
                         < 2) || !([has(oldSelf.snapshot), has(oldSelf.revision),
                         has(oldSelf.time)].filter(is, is).size() < 2)
-                    - message: "a snapshot has only one timeline: remove timeline"
+                    - message: "timeline can't be combined with snapshot: remove timeline"
                       optionalOldSelf: true
                       rule: oldSelf.hasValue() || (!has(self.snapshot) || !has(self.timeline))
-                    - message: "a snapshot has only one timeline: remove timeline"
+                    - message: "timeline can't be combined with snapshot: remove timeline"
                       rule: >-
                         (!has(self.snapshot) || !has(self.timeline)) || !(!has(oldSelf.snapshot) ||
                         !has(oldSelf.timeline))
@@ -2747,13 +2755,13 @@ spec:
                     (has(self.store.provider) && self.store.provider != '') ||
                     !(has(oldSelf.store.provider) && oldSelf.store.provider != '')
                 - fieldPath: .file
-                  message: "a snapshot file has only one state, and no signature: remove point and signing"
+                  message: "can't be combined with point or signing, since a snapshot file has only one state, and no signature: remove point and signing"
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (!has(self.file) || (!has(self.point) &&
                     !has(self.signing)))
                 - fieldPath: .file
-                  message: "a snapshot file has only one state, and no signature: remove point and signing"
+                  message: "can't be combined with point or signing, since a snapshot file has only one state, and no signature: remove point and signing"
                   rule: >-
                     (!has(self.file) || (!has(self.point) && !has(self.signing))) ||
                     !(!has(oldSelf.file) || (!has(oldSelf.point) && !has(oldSelf.signing)))
@@ -3287,14 +3295,14 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .autoCompactionRetention
-                  message: must be a number of revisions, like 10000, with autoCompactionMode revision
+                  message: must be a number of revisions, like 10000, if autoCompactionMode is revision
                   optionalOldSelf: true
                   rule: >-
                     oldSelf.hasValue() || (!has(self.autoCompactionMode) || self.autoCompactionMode
                     != 'revision' || !has(self.autoCompactionRetention) ||
                     self.autoCompactionRetention.matches('^[0-9]+$'))
                 - fieldPath: .autoCompactionRetention
-                  message: must be a number of revisions, like 10000, with autoCompactionMode revision
+                  message: must be a number of revisions, like 10000, if autoCompactionMode is revision
                   rule: >-
                     (!has(self.autoCompactionMode) || self.autoCompactionMode != 'revision' ||
                     !has(self.autoCompactionRetention) ||
@@ -3303,7 +3311,7 @@ spec:
                     oldSelf.autoCompactionRetention.matches('^[0-9]+$'))
                 - fieldPath: .autoCompactionRetention
                   message: >-
-                    must be a duration like 30m, or a number of hours, with autoCompactionMode
+                    must be a duration like 30m, or a number of hours, if autoCompactionMode is
                     periodic (the default)
                   optionalOldSelf: true
                   rule: >-
@@ -3312,7 +3320,7 @@ spec:
                     self.autoCompactionRetention.matches('^([0-9]+|([0-9]+([.][0-9]+)?(ns|us|µs|ms|s|m|h))+)$'))
                 - fieldPath: .autoCompactionRetention
                   message: >-
-                    must be a duration like 30m, or a number of hours, with autoCompactionMode
+                    must be a duration like 30m, or a number of hours, if autoCompactionMode is
                     periodic (the default)
                   rule: >-
                     (!has(self.autoCompactionRetention) || (has(self.autoCompactionMode) &&
@@ -4299,26 +4307,26 @@ spec:
                 || int(m.memberName.substring(m.memberName.lastIndexOf('-') + 1)) <
                 oldSelf.replicas))
             - fieldPath: .etcd.volumeMounts
-              message: "each name must be that of a volume in spec.volumes: add the volume, or remove the mount"
+              message: "each mount must name a volume in spec.volumes: add the volume, or remove the mount"
               optionalOldSelf: true
               rule: >-
                 oldSelf.hasValue() || (!has(self.etcd.volumeMounts) ||
                 self.etcd.volumeMounts.all(m, has(self.volumes) && self.volumes.exists(v, v.name == m.name)))
             - fieldPath: .etcd.volumeMounts
-              message: "each name must be that of a volume in spec.volumes: add the volume, or remove the mount"
+              message: "each mount must name a volume in spec.volumes: add the volume, or remove the mount"
               rule: >-
                 (!has(self.etcd.volumeMounts) || self.etcd.volumeMounts.all(m,
                 has(self.volumes) && self.volumes.exists(v, v.name == m.name))) ||
                 !(!has(oldSelf.etcd.volumeMounts) || oldSelf.etcd.volumeMounts.all(m, has(oldSelf.volumes) &&
                 oldSelf.volumes.exists(v, v.name == m.name)))
             - fieldPath: .backup.volumeMounts
-              message: "each name must be that of a volume in spec.volumes: add the volume, or remove the mount"
+              message: "each mount must name a volume in spec.volumes: add the volume, or remove the mount"
               optionalOldSelf: true
               rule: >-
                 oldSelf.hasValue() || (!has(self.backup.volumeMounts) ||
                 self.backup.volumeMounts.all(m, has(self.volumes) && self.volumes.exists(v, v.name == m.name)))
             - fieldPath: .backup.volumeMounts
-              message: "each name must be that of a volume in spec.volumes: add the volume, or remove the mount"
+              message: "each mount must name a volume in spec.volumes: add the volume, or remove the mount"
               rule: >-
                 (!has(self.backup.volumeMounts) || self.backup.volumeMounts.all(m,
                 has(self.volumes) && self.volumes.exists(v, v.name == m.name))) ||
@@ -4337,18 +4345,18 @@ spec:
                 size(self.externallyManagedMemberAddresses) == self.replicas) ||
                 !(!has(oldSelf.externallyManagedMemberAddresses) || size(oldSelf.externallyManagedMemberAddresses) == oldSelf.replicas)
             - fieldPath: .externallyManagedMemberAddresses
-              message: "can't be set or removed later, since two clusters would use one store: create a new Etcd instead"
+              message: "can't be set or removed later, since the old and the new members would write to the same backup store: create a new Etcd instead"
               rule: >-
                 has(self.externallyManagedMemberAddresses) ==
                 has(oldSelf.externallyManagedMemberAddresses)
             - fieldPath: .restoreFrom
-              message: "members that join a cluster get its data: remove restoreFrom or etcd.bootstrapWithExistingCluster"
+              message: "can't be combined with etcd.bootstrapWithExistingCluster, since members that join a cluster get its data: remove one of them"
               optionalOldSelf: true
               rule: >-
                 oldSelf.hasValue() || (!has(self.restoreFrom) ||
                 !has(self.etcd.bootstrapWithExistingCluster))
             - fieldPath: .restoreFrom
-              message: "members that join a cluster get its data: remove restoreFrom or etcd.bootstrapWithExistingCluster"
+              message: "can't be combined with etcd.bootstrapWithExistingCluster, since members that join a cluster get its data: remove one of them"
               rule: >-
                 (!has(self.restoreFrom) || !has(self.etcd.bootstrapWithExistingCluster)) ||
                 !(!has(oldSelf.restoreFrom) || !has(oldSelf.etcd.bootstrapWithExistingCluster))
@@ -5283,10 +5291,10 @@ spec:
                         ([has(self.snapshot), has(self.revision), has(self.time)].filter(is, is).size()
                         < 2) || !([has(oldSelf.snapshot), has(oldSelf.revision),
                         has(oldSelf.time)].filter(is, is).size() < 2)
-                    - message: "a snapshot has only one timeline: remove timeline"
+                    - message: "timeline can't be combined with snapshot: remove timeline"
                       optionalOldSelf: true
                       rule: oldSelf.hasValue() || (!has(self.snapshot) || !has(self.timeline))
-                    - message: "a snapshot has only one timeline: remove timeline"
+                    - message: "timeline can't be combined with snapshot: remove timeline"
                       rule: >-
                         (!has(self.snapshot) || !has(self.timeline)) || !(!has(oldSelf.snapshot) ||
                         !has(oldSelf.timeline))
@@ -5480,25 +5488,25 @@ spec:
           optionalOldSelf: true
           rule: oldSelf.hasValue() || size(self.metadata.name) <= 52
         - fieldPath: .spec.etcd.additionalAdvertisedURLs.clientURLs.members
-          message: "name must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
+          message: "name must name a member of this Etcd: <etcd name>-<ordinal>, preceded by <memberNamePrefix>- if that is set"
           optionalOldSelf: true
           rule: "oldSelf.hasValue() || ([(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, !has(self.spec.etcd.additionalAdvertisedURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.clientURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.clientURLs.members) || self.spec.etcd.additionalAdvertisedURLs.clientURLs.members.all(m, m.name.startsWith(prefix))))"
         - fieldPath: .spec.etcd.additionalAdvertisedURLs.clientURLs.members
-          message: "name must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
+          message: "name must name a member of this Etcd: <etcd name>-<ordinal>, preceded by <memberNamePrefix>- if that is set"
           rule: "([(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, !has(self.spec.etcd.additionalAdvertisedURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.clientURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.clientURLs.members) || self.spec.etcd.additionalAdvertisedURLs.clientURLs.members.all(m, m.name.startsWith(prefix)))) || !([(has(oldSelf.spec.memberNamePrefix) && oldSelf.spec.memberNamePrefix != '' ? oldSelf.spec.memberNamePrefix + '-' : '') + oldSelf.metadata.name + '-'].all(prefix, !has(oldSelf.spec.etcd.additionalAdvertisedURLs) || !has(oldSelf.spec.etcd.additionalAdvertisedURLs.clientURLs) || !has(oldSelf.spec.etcd.additionalAdvertisedURLs.clientURLs.members) || oldSelf.spec.etcd.additionalAdvertisedURLs.clientURLs.members.all(m, m.name.startsWith(prefix))))"
         - fieldPath: .spec.etcd.additionalAdvertisedURLs.peerURLs.members
-          message: "name must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
+          message: "name must name a member of this Etcd: <etcd name>-<ordinal>, preceded by <memberNamePrefix>- if that is set"
           optionalOldSelf: true
           rule: "oldSelf.hasValue() || ([(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, !has(self.spec.etcd.additionalAdvertisedURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.peerURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.peerURLs.members) || self.spec.etcd.additionalAdvertisedURLs.peerURLs.members.all(m, m.name.startsWith(prefix))))"
         - fieldPath: .spec.etcd.additionalAdvertisedURLs.peerURLs.members
-          message: "name must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
+          message: "name must name a member of this Etcd: <etcd name>-<ordinal>, preceded by <memberNamePrefix>- if that is set"
           rule: "([(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, !has(self.spec.etcd.additionalAdvertisedURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.peerURLs) || !has(self.spec.etcd.additionalAdvertisedURLs.peerURLs.members) || self.spec.etcd.additionalAdvertisedURLs.peerURLs.members.all(m, m.name.startsWith(prefix)))) || !([(has(oldSelf.spec.memberNamePrefix) && oldSelf.spec.memberNamePrefix != '' ? oldSelf.spec.memberNamePrefix + '-' : '') + oldSelf.metadata.name + '-'].all(prefix, !has(oldSelf.spec.etcd.additionalAdvertisedURLs) || !has(oldSelf.spec.etcd.additionalAdvertisedURLs.peerURLs) || !has(oldSelf.spec.etcd.additionalAdvertisedURLs.peerURLs.members) || oldSelf.spec.etcd.additionalAdvertisedURLs.peerURLs.members.all(m, m.name.startsWith(prefix))))"
         - fieldPath: .spec.etcd.additionalAdvertisePeerURLs
-          message: "memberName must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
+          message: "memberName must name a member of this Etcd: <etcd name>-<ordinal>, preceded by <memberNamePrefix>- if that is set"
           optionalOldSelf: true
           rule: "oldSelf.hasValue() || ([(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, !has(self.spec.etcd.additionalAdvertisePeerURLs) || self.spec.etcd.additionalAdvertisePeerURLs.all(m, m.memberName.startsWith(prefix))))"
         - fieldPath: .spec.etcd.additionalAdvertisePeerURLs
-          message: "memberName must be that of a member of this Etcd: <etcd name>-<ordinal>, after <memberNamePrefix>- if there is one"
+          message: "memberName must name a member of this Etcd: <etcd name>-<ordinal>, preceded by <memberNamePrefix>- if that is set"
           rule: "([(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, !has(self.spec.etcd.additionalAdvertisePeerURLs) || self.spec.etcd.additionalAdvertisePeerURLs.all(m, m.memberName.startsWith(prefix)))) || !([(has(oldSelf.spec.memberNamePrefix) && oldSelf.spec.memberNamePrefix != '' ? oldSelf.spec.memberNamePrefix + '-' : '') + oldSelf.metadata.name + '-'].all(prefix, !has(oldSelf.spec.etcd.additionalAdvertisePeerURLs) || oldSelf.spec.etcd.additionalAdvertisePeerURLs.all(m, m.memberName.startsWith(prefix))))"
         - fieldPath: .spec.etcd.bootstrapWithExistingCluster.members
           message: "members of the existing cluster must not be named like members of this Etcd: give this Etcd another name or a memberNamePrefix"
@@ -5508,19 +5516,19 @@ spec:
           message: "members of the existing cluster must not be named like members of this Etcd: give this Etcd another name or a memberNamePrefix"
           rule: "([(has(self.spec.memberNamePrefix) && self.spec.memberNamePrefix != '' ? self.spec.memberNamePrefix + '-' : '') + self.metadata.name + '-'].all(prefix, !has(self.spec.etcd.bootstrapWithExistingCluster) || !self.spec.etcd.bootstrapWithExistingCluster.members.exists(m, m.name.startsWith(prefix)))) || !([(has(oldSelf.spec.memberNamePrefix) && oldSelf.spec.memberNamePrefix != '' ? oldSelf.spec.memberNamePrefix + '-' : '') + oldSelf.metadata.name + '-'].all(prefix, !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) || !oldSelf.spec.etcd.bootstrapWithExistingCluster.members.exists(m, m.name.startsWith(prefix))))"
         - fieldPath: .spec.restoreFrom
-          message: "can't be added later, or changed once the cluster has formed: create a new Etcd from these backups, or remove the field"
+          message: "can't be added to an existing Etcd, or changed once the cluster has formed: create a new Etcd from these backups, or remove the field"
           rule: "!has(self.spec.restoreFrom) || (has(oldSelf.spec.restoreFrom) && (!has(oldSelf.status) || !has(oldSelf.status.clusterID) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))"
         - fieldPath: .spec.etcd.bootstrapWithExistingCluster
           message: "can't be changed while members join the existing cluster: wait for condition BootstrappedWithExistingCluster to be True, or remove the field"
           rule: "!has(self.status) || !has(self.status.conditions) || !self.status.conditions.exists(c, c.type == 'BootstrappedWithExistingCluster' && c.status == 'False' && c.reason != 'BootstrapPending') || !has(self.spec.etcd.bootstrapWithExistingCluster) || !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) || self.spec.etcd.bootstrapWithExistingCluster == oldSelf.spec.etcd.bootstrapWithExistingCluster"
         - fieldPath: .spec.etcd.clientPort
-          message: "can't be changed while members run: set replicas to 0, change the port when all pods are gone, and set replicas back"
+          message: "can't be changed while members run: set replicas to 0, change the port when all pods are gone, and then scale up again"
           rule: "(oldSelf.spec.replicas == 0 && (!has(oldSelf.status) || !has(oldSelf.status.replicas) || oldSelf.status.replicas == 0)) || (has(self.spec.etcd.clientPort) ? self.spec.etcd.clientPort : 2379) == (has(oldSelf.spec.etcd.clientPort) ? oldSelf.spec.etcd.clientPort : 2379)"
         - fieldPath: .spec.etcd.wrapperPort
-          message: "can't be changed while members run: set replicas to 0, change the port when all pods are gone, and set replicas back"
+          message: "can't be changed while members run: set replicas to 0, change the port when all pods are gone, and then scale up again"
           rule: "(oldSelf.spec.replicas == 0 && (!has(oldSelf.status) || !has(oldSelf.status.replicas) || oldSelf.status.replicas == 0)) || (has(self.spec.etcd.wrapperPort) ? self.spec.etcd.wrapperPort : 9095) == (has(oldSelf.spec.etcd.wrapperPort) ? oldSelf.spec.etcd.wrapperPort : 9095)"
         - fieldPath: .spec.backup.port
-          message: "can't be changed while members run: set replicas to 0, change the port when all pods are gone, and set replicas back"
+          message: "can't be changed while members run: set replicas to 0, change the port when all pods are gone, and then scale up again"
           rule: "(oldSelf.spec.replicas == 0 && (!has(oldSelf.status) || !has(oldSelf.status.replicas) || oldSelf.status.replicas == 0)) || (has(self.spec.backup.port) ? self.spec.backup.port : 8080) == (has(oldSelf.spec.backup.port) ? oldSelf.spec.backup.port : 8080)"
     served: true
     storage: true

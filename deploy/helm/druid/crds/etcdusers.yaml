@@ -98,13 +98,13 @@ spec:
                   type: object
                   x-kubernetes-validations:
                   - fieldPath: .prefix
-                    message: "must end with a slash or one of : . _ -, and needs no wildcard: /app would also cover the keys of /apple. If you want that, add partial: true"
+                    message: "must end with a slash or another separator (: . _ -), and needs no wildcard. For example, write /app/, because /app would also cover the keys of /apple. If you want that, add partial: true"
                     optionalOldSelf: true
                     rule: >-
                       oldSelf.hasValue() || (self.prefix.matches('[-/:._]$') || (has(self.partial) &&
                       self.partial && self.prefix != ''))
                   - fieldPath: .prefix
-                    message: "must end with a slash or one of : . _ -, and needs no wildcard: /app would also cover the keys of /apple. If you want that, add partial: true"
+                    message: "must end with a slash or another separator (: . _ -), and needs no wildcard. For example, write /app/, because /app would also cover the keys of /apple. If you want that, add partial: true"
                     rule: >-
                       (self.prefix.matches('[-/:._]$') || (has(self.partial) && self.partial &&
                       self.prefix != '')) || !(oldSelf.prefix.matches('[-/:._]$') || (has(oldSelf.partial)
@@ -137,13 +137,17 @@ spec:
                 size(self.permissions) > 0)) || !((has(oldSelf.root) && oldSelf.root) != (has(oldSelf.permissions)
                 && size(oldSelf.permissions) > 0))
             - fieldPath: .credentials
-              message: "Authority needs root: whoever has the key of the CA can be any user"
+              message: >-
+                Authority needs root to be true, since the Secret then contains the CA's
+                private key, which lets its holder act as any user
               optionalOldSelf: true
               rule: >-
                 oldSelf.hasValue() || (!has(self.credentials) || self.credentials !=
                 'Authority' || (has(self.root) && self.root))
             - fieldPath: .credentials
-              message: "Authority needs root: whoever has the key of the CA can be any user"
+              message: >-
+                Authority needs root to be true, since the Secret then contains the CA's
+                private key, which lets its holder act as any user
               rule: >-
                 (!has(self.credentials) || self.credentials != 'Authority' || (has(self.root)
                 && self.root)) || !(!has(oldSelf.credentials) || oldSelf.credentials !=
