@@ -267,7 +267,7 @@ async fn a_stateful_set_of_another_operator_is_not_changed() {
     let (reason, error) = refused(&server, "main").await;
     assert_eq!(reason, "TakeoverUnsupported");
     assert!(
-        error.contains("StatefulSet main wasn't created by Druid"),
+        error.contains("StatefulSet main was created by neither Druid nor etcd-druid"),
         "{error}"
     );
     assert_eq!(written(&server), [""; 0]);

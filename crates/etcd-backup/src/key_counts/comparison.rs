@@ -147,8 +147,8 @@ impl fmt::Display for KeyLoss {
             "the number of keys in snapshot {full} is {keys}, but snapshot {before} had {keys_before}, and \
              according to the delta snapshots in between{gap} there should be {expected}: etcd may have lost \
              keys. All backups since {before} are kept. If keys are missing, restore revision \
-             {end}{of_timeline}; if they were deleted on purpose, accept the lower number with `druidctl \
-             snapshot NAME --accept-fewer-keys` (acceptFewerKeys in a snapshot task)"
+             {end}{of_timeline}; if they were deleted on purpose, accept the lower number with \
+             `druidctl snapshot NAME --accept-fewer-keys` (acceptFewerKeys in a snapshot task)"
         )
     }
 }

@@ -98,7 +98,12 @@ mod tests {
             ),
             ("cipher-suites", "A, B", None, Ok(json!(["A", "B"]))),
             ("log-level", "debug", None, Ok(json!("debug"))),
-            ("max-txn-ops", "-1", None, Err("\"-1\" is not a number")),
+            (
+                "max-txn-ops",
+                "-1",
+                None,
+                Err("\"-1\" is not a non-negative integer"),
+            ),
             ("pre-vote", "yes", None, Err("\"yes\" is not true or false")),
             ("corrupt-check-time", "60", None, Err("is not a duration")),
             (

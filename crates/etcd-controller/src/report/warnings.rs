@@ -51,7 +51,7 @@ pub(super) fn unwise_settings(spec: &EtcdSpec) -> Vec<String> {
     if let Some((quota, _)) = quota.zip(room).filter(|(quota, room)| quota > room) {
         let advised = from_bytes(EtcdSpec::advised_storage_capacity(quota)).0;
         warnings.push(format!(
-            "a database as large as spec.etcd.quota doesn't fit on the volumes together with etcd's write-ahead \
+            "spec.etcd.quota allows a database that doesn't fit on the volumes together with etcd's write-ahead \
              log: set spec.storageCapacity to {advised}"
         ));
     }

@@ -203,11 +203,11 @@ mod tests {
             (
                 &["t1-0", "t1-1", "t1-2"][..],
                 &["t1-0"][..],
-                Some("t1-1, t1-2 are not"),
+                Some("don't include t1-1, t1-2."),
             ),
             (&["t1-0", "t1-1", "t1-2"], &["t1-0", "t1-2"], None),
-            (&["t1-0", "t1-1"], &["t1-0"], Some("t1-1 are not")),
-            (&["t1-0", "", "t1-2"], &["t1-0"], Some("2, t1-2 are not")),
+            (&["t1-0", "t1-1"], &["t1-0"], Some("don't include t1-1.")),
+            (&["t1-0", "", "t1-2"], &["t1-0"], Some("don't include 2, t1-2.")),
             (&["t1-0"], &["t1-0", "t1-1", "t1-2"], None),
         ] {
             let text = describe_unwanted_voters(&voters(stored), &wanted(members));

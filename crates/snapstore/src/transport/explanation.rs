@@ -297,7 +297,7 @@ mod tests {
         ] {
             let found = find(&REQUEST, status, fields, document);
             assert_eq!(found.kind, Some(ErrorKind::InvalidConfig));
-            assert!(found.hint.contains("eu-west-1, and us-east-1"), "{}", found.hint);
+            assert!(found.hint.contains("eu-west-1, but us-east-1"), "{}", found.hint);
         }
         let bare = find(&REQUEST, 400, &[], &ErrorDocument::default());
         assert!(

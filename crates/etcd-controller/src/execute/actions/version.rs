@@ -180,8 +180,8 @@ fn refused_for_v2_data(etcd: &Etcd, wanted: EtcdVersion, pod: &str, found: &str)
         code: "V2DataFound",
         description: format!(
             "the members keep their version, because etcd {wanted} can't start with the v2 data in pod {pod}: \
-             {found}. Backups contain no v2 data. To drop the v2 data, stop the clients, run `druidctl snapshot \
-             {path}`, and then `druidctl rewind {path} --snapshot NAME` with the name of the new snapshot"
+             {found}. Backups contain no v2 data. To drop the v2 data, stop the clients, run \
+             `druidctl snapshot {path}`, and then `druidctl rewind {path} --snapshot NAME` with the name of the new snapshot"
         ),
     }
 }

@@ -104,8 +104,8 @@ impl Obstacle {
         };
         let description = format!(
             "{consequence}, because {cause}. To skip the preflight (the test of the new template in a separate \
-             pod), at the risk of taking the member down, run `kubectl -n {} annotate --overwrite etcd {} \
-             {SKIP_PREFLIGHT}={}`",
+             pod), at the risk of taking the member down, run \
+             `kubectl -n {} annotate --overwrite etcd {} {SKIP_PREFLIGHT}={}`",
             etcd.namespace_any(),
             etcd.name_any(),
             etcd.metadata.generation.unwrap_or_default()

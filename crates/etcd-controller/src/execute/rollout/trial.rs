@@ -137,8 +137,8 @@ pub(super) async fn halt(ctx: StepContext<'_>, etcd: &Etcd, failure: &str) -> Re
     );
     warn!(cause, "halting the update of Druid");
     let note = format!(
-        "the update of Druid is halted: {cause}. Install a version of Druid with other images, or run `kubectl -n \
-         {} delete configmap {UPDATE_HALT}` to resume the update",
+        "the update of Druid is halted: {cause}. Install a version of Druid with other images, or run \
+         `kubectl -n {} delete configmap {UPDATE_HALT}` to resume the update",
         ctx.operator.namespace
     );
     let update = update_id(&ctx.config.images);
