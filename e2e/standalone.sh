@@ -164,7 +164,7 @@ bucket() {
   export ETCDCTL_USER=root:secret
   refuses 'certificate' "${store[@]}" --cacert other/ca.crt
   refuses 'certificate' "${store[@]}" --cert other/peer.crt --key other/peer.key
-  refuses 'may need https' "${store[@]}" --endpoints http://127.0.0.1:23791
+  refuses 'expects TLS: use https://' "${store[@]}" --endpoints http://127.0.0.1:23791
   refuses 'missing' "${store[@]/#backups/missing}"
   etcd-steward snapshot "${store[@]}" --delta-snapshot-period 1s --listen-health 127.0.0.1:23792 &>steward.log &
   retry 60 grep -q 'stored a snapshot' steward.log && etcdctl put /a in-a-delta
