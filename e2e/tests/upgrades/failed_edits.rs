@@ -38,7 +38,7 @@ impl Failure {
     fn error(self) -> &'static str {
         match self {
             Self::Blocked => "can't pull image",
-            Self::RolledBack => "rolled back",
+            Self::RolledBack => "is rolled back",
         }
     }
 }

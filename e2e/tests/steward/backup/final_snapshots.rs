@@ -271,7 +271,7 @@ async fn the_second_store_gets_the_final_snapshot_but_can_not_fail_it() -> anyho
     fs::create_dir(rig.secondary_store())?;
     rig.start_all()?;
     rig.wait_until_ready().await?;
-    rig.wait_for_condition("SecondaryBackupReady", "has all backups")
+    rig.wait_for_condition("SecondaryBackupReady", "contains all backups")
         .await?;
     let revision = rig.put("/last/", 3).await?;
     rig.wait_until("etcd has stopped", async || {

@@ -359,7 +359,7 @@ async fn a_cluster_without_data_is_restored_automatically() -> anyhow::Result<()
     // As long as t1-2 doesn't answer, it may have the data.
     rig.members[0].start()?;
     rig.members[1].start()?;
-    wait_until_waiting(&rig, 0, "PeersUnreachable", "t1-2 doesn't say").await?;
+    wait_until_waiting(&rig, 0, "PeersUnreachable", "t1-2 hasn't reported").await?;
     wait_until_waiting(&rig, 0, "PeersUnreachable", "t1-1 has no data").await?;
     sleep(START_TIME).await;
     ensure!(!rig.members[0].data_dir().exists(), "it started without t1-2");

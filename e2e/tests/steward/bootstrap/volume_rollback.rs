@@ -69,7 +69,7 @@ async fn rejoins_after_rollback(etcd: &'static str) -> anyhow::Result<()> {
         .lines()
         .find(|line| line.contains("DataBehind") && line.contains("outdated data"));
     let line = line.context("no reason is logged")?;
-    ensure!(line.contains("raft index"), "{line}");
+    ensure!(line.contains("the Raft log ends at index"), "{line}");
     ensure!(
         member.launcher_log().contains("out of range"),
         "it hasn't panicked"

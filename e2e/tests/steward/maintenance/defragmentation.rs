@@ -173,7 +173,7 @@ async fn members_with_too_much_data_are_not_defragmented_again_and_again() -> an
         .iter()
         .position(|line| line.contains("maintenance::compaction"));
     let (before, after) = lines.split_at(compaction.context("no compaction")?);
-    let count = |lines: &[&str]| lines.concat().matches(" defragmented member=").count();
+    let count = |lines: &[&str]| lines.concat().matches(" defragmented a member member=").count();
     let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
     ensure!(!alarms.alarms().is_empty(), "the alarm was cleared");
     // A steward may find free pages near the quota before it finds the alarm. The compaction is a reason for another try.

@@ -249,7 +249,7 @@ async fn a_damaged_full_snapshot_is_skipped_when_others_cover_it() -> anyhow::Re
         let reported = status(&rig).await?["lastRestoration"]["message"].to_string();
         println!("{damage}: {reported}");
         ensure!(
-            reported.contains(&format!("without snapshot {newest}")),
+            reported.contains(&format!("left out snapshot {newest}")),
             "{damage}: {reported}"
         );
     }

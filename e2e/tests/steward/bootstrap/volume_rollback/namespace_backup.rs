@@ -170,7 +170,7 @@ async fn an_empty_majority_waits_for_the_last_volume() -> anyhow::Result<()> {
         member.wipe_volume()?;
         member.start()?;
     }
-    rig.wait_for_condition("Initialized", "t1-1 has no data, t1-2 doesn't say")
+    rig.wait_for_condition("Initialized", "t1-1 has no data, t1-2 hasn't reported")
         .await?;
     rig.members[2].start()?;
     rig.wait_for_condition("Initialized", "t1-2 has data").await
