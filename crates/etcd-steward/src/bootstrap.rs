@@ -441,7 +441,7 @@ fn describe_data_loss(observation: &Observation) -> Option<String> {
         let uncovered = uncovered
             .as_deref()
             .unwrap_or("the number of revisions missing from the backups is unknown");
-        format!("no member of this cluster has data left, so its backups are restored: {uncovered}")
+        format!("no member of this cluster has data left, so Druid is restoring the backups: {uncovered}")
     })
 }
 

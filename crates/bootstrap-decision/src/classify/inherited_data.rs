@@ -192,8 +192,9 @@ pub(super) fn may_be_replaced(facts: &Facts, id: &str, notes: &mut Vec<String>) 
     let to_join = accept_foreign(facts.foreign(true)?, &BTreeSet::new(), notes);
     let is_other = to_join.iter().any(|view| view.id != id);
     if is_other {
-        let note = "the data doesn't belong to the cluster that this Etcd is to join: delete the \
-             PersistentVolumeClaims and the pods, or remove bootstrapWithExistingCluster";
+        let note = "the data doesn't belong to the cluster that this Etcd is to join, so the wait doesn't \
+             end by itself. To discard the data, delete this Etcd's PersistentVolumeClaims and pods. To keep it, \
+             remove spec.etcd.bootstrapWithExistingCluster";
         notes.push(note.to_owned());
     }
     Ok(is_other)

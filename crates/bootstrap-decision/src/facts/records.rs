@@ -59,8 +59,8 @@ impl Records {
             Some(0) => "at the last report, no revision was missing from the backups".to_owned(),
             Some(count) => {
                 format!(
-                    "at the last report, the number of revisions missing from the backups was at least \
-                     {count}"
+                    "at the last report, the backups lacked {count} of the cluster's revisions, and more may \
+                     have been written since"
                 )
             }
             None => "the number of revisions missing from the backups is unknown".to_owned(),

@@ -135,8 +135,8 @@ impl Destination {
             if present.enabled && !restored.enabled {
                 return Err(Refusal::AuthenticationLost {
                     cause: "it is on in the running cluster",
-                    remedy: "Choose a later state, or set spec.etcd.authentication to true, so that \
-                         authentication stays on",
+                    remedy: "Choose a later state, or set spec.etcd.authentication to true, so that Druid \
+                         enables authentication in the restored data",
                 });
             }
             return Ok((present != restored).then_some("users, roles and passwords are reverted too"));

@@ -55,7 +55,8 @@ pub enum Refusal {
     )]
     PlanChanged(String),
     #[error(
-        "anybody could read the restored data: authentication is off in that data, but {cause}. {remedy}"
+        "authentication is off in the backups, but {cause}, so a restore would let anybody read the data. \
+         {remedy}"
     )]
     AuthenticationLost {
         cause: &'static str,

@@ -65,8 +65,8 @@ pub(super) async fn for_final(
             Ok(listing) if ends_with_final(&listing) => return Ok(listing),
             Ok(listing) if wait.on_timeout == OnTimeout::CopyAnyway && has_ended(source, &listing).await => {
                 info!(
-                    "the source cluster was asked for a final snapshot (its last before a move), but has \
-                     stopped storing snapshots: copying the existing snapshots instead"
+                    "the source cluster has stopped without storing the final snapshot that was requested: \
+                     copying the existing snapshots, which may lack its newest writes"
                 );
                 return Ok(listing);
             }
@@ -117,8 +117,8 @@ fn timed_out(source: &SnapshotStore, wait: &WaitForFinal, listing: Listing) -> R
     if wait.on_timeout == OnTimeout::CopyAnyway {
         warn!(
             source = source.location(),
-            "timed out waiting for the source cluster's final snapshot (its last before a move): copying the \
-             existing snapshots instead"
+            "timed out waiting for the source cluster's final snapshot: copying the existing snapshots, \
+             which may lack its newest writes"
         );
         return Ok(listing);
     }

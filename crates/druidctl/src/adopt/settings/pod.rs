@@ -142,7 +142,7 @@ fn pull_secrets(account: &mut Account, source: &Source) {
     for secret in own.or_else(inherited).into_iter().flatten() {
         let name = format!("imagePullSecrets {}", secret.name);
         if secret.name.contains("-dockercfg-") {
-            account.needless(&name, "OpenShift creates such a Secret for each ServiceAccount");
+            account.needless(&name, "OpenShift gives the new pods such a Secret of their own");
         } else {
             account.append(&name, &["imagePullSecrets"], secret);
         }

@@ -225,7 +225,7 @@ pub(crate) fn unusable_images(etcd: &Etcd, record: &Record) -> Vec<String> {
         ),
         (
             steward.is_some() && steward == image_of(&record.template, SIDECAR),
-            "spec.backup.image is etcd-backup-restore under another name, which can't run as Druid's sidecar: \
+            "spec.backup.image names a copy of etcd-druid's sidecar etcd-backup-restore, which Druid can't run: \
              remove the field",
         ),
     ])

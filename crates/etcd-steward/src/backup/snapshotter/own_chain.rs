@@ -132,7 +132,7 @@ async fn continuable_chain(
             format!("nothing shows that the newest backups belong to this cluster: {why}"),
         ),
     };
-    let note = format!("{why}; a full snapshot begins a new chain");
+    let note = format!("{why}; Druid takes a new full snapshot instead of adding deltas to those backups");
     let is_expected = is_of_replaced_cluster(context, full)
         || (reason == HISTORY_UNPROVEN && Box::pin(signing_switch::has_ended_chain(context, full)).await);
     if is_expected {
@@ -174,7 +174,10 @@ async fn opens_with_pod_keys(context: &BackupContext, chain: &NewestChain) -> bo
             keys.encryption.is_empty() || plan.full.metadata().is_none_or(|full| full.encryption.is_some())
         }
         Err(refusal) if refusal.is_permanent() => {
-            let note = format!("{}; a full snapshot begins a new chain", error_chain(&refusal));
+            let note = format!(
+                "{}; Druid takes a new full snapshot instead of adding deltas to those backups",
+                error_chain(&refusal)
+            );
             context.report_warning(refusal.reason(), &note).await;
             false
         }
