@@ -10,10 +10,12 @@ use api::{
 };
 use e2e::{
     TestNamespace,
+    client::{client_address, connect_when_served},
     namespace::{etcd, example, has, has_no_errors, observed, run},
     store::Store,
     tasks::{config_of, snapshot},
 };
+use etcd_client::GetOptions;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::DeleteParams;
@@ -52,13 +54,21 @@ async fn make_backups(ns: &TestNamespace, store: &Value) -> anyhow::Result<[Valu
     ])
 }
 
-async fn expect_restored(ns: &TestNamespace, name: &str, expected: u32) -> anyhow::Result<()> {
+async fn expect_restored(ns: &TestNamespace, name: &str, expected: i64) -> anyhow::Result<()> {
     ns.wait_until_ready(name).await?;
-    ns.wait_until(name, "be restored", |etcd: &Etcd| {
-        has(etcd, "RestoredFromSource") && has_no_errors(etcd)
-    })
-    .await?;
-    let keys = ns.count_keys(&names::pod(name, 0), "/").await?;
+    let restored = ns
+        .wait_until(name, "be restored", |etcd: &Etcd| {
+            has(etcd, "RestoredFromSource") && has_no_errors(etcd)
+        })
+        .await?;
+    let (scheme, tls) = match restored.spec.etcd.client_url_tls {
+        Some(_) => ("https", Some(ns.client_tls(name).await?)),
+        None => ("http", None),
+    };
+    let url = format!("{scheme}://{}:2379", client_address(ns, name).await?);
+    let mut client = connect_when_served(&[url], tls).await?;
+    let count = GetOptions::new().with_prefix().with_count_only();
+    let keys = client.get("/", Some(count)).await?.count();
     ensure!(keys == expected, "{name} has {keys} keys, not {expected}");
     Ok(())
 }
