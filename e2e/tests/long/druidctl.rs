@@ -13,7 +13,6 @@ use e2e::{
     quorum_loss::QuorumLoss,
     store::Store,
     takeover::{MovingEtcd, stand_in},
-    task_flows::recovery::wait_for_member,
 };
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::{ResourceExt as _, api::ListParams};
@@ -285,9 +284,13 @@ async fn members_are_promoted_replaced_and_recovered() -> Result<()> {
 
         let loss = QuorumLoss::prepare(&ns, "late", 1).await?;
         loss.lose_others().await?;
-        for lost in ["t1-0", "t1-2"] {
-            wait_for_member(&ns, lost, "PeersUnreachable").await?;
-        }
+        // druidctl reads the Etcd's status, which follows the EtcdMembers with a delay.
+        ns.wait_until("t1", "report two members without data", |etcd: &Etcd| {
+            let members = etcd.status.iter().flat_map(|status| &status.members);
+            let lost = members.filter(|member| member.reason == "PeersUnreachable");
+            lost.count() == 2
+        })
+        .await?;
         ctl.converse("status t1", "", 1, &format!("druidctl recover {}/t1", ns.name))
             .await?;
         ctl.converse("replace t1-1 --yes", "", 2, "no quorum").await?;
