@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 
 use api::{
-    AppliedState, RecoveryOrder,
+    AppliedState, Namespaced as _, RecoveryOrder,
     conditions::{
         all_members_ready, all_members_updated, cluster_id_mismatch, member as member_condition,
         member_summary, ready,
@@ -111,7 +111,9 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
     } else if state.update_pending {
         let message = format!(
             "{message}. The only pending change is an update of Druid: the pods are replaced in the maintenance \
-             window, with the next change of the spec, or when you run `druidctl reconcile`"
+             window, with the next change of the spec, or when you run `druidctl reconcile {}/{}`",
+            cluster.etcd.namespace_any(),
+            cluster.etcd.name_any()
         );
         let reason = all_members_updated::UPDATE_PENDING;
         Condition::new(all_members_updated::TYPE, ConditionStatus::False, reason, message)

@@ -97,7 +97,7 @@ fn find_topic(text: &str) -> Result<&'static str> {
     let advice = match similar.iter().find(|name| name.len() == wanted.len()) {
         Some(name) => return Ok(name),
         None if similar.is_empty() => {
-            "run `druidctl explain` with only a part of the name to list the names that contain it".to_owned()
+            "repeat this command with only a part of the name to list the names that contain it".to_owned()
         }
         None => format!("try {}", similar.join(", ")),
     };
