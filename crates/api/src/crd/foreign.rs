@@ -101,6 +101,9 @@ fn keep_fields(ours: &mut JSONSchemaProps, theirs: &JSONSchemaProps, path: &str,
             keep_fields(ours, theirs, &path, kept);
             continue;
         }
+        if is_withdrawn(&path) {
+            continue;
+        }
         // Without a type, the field adds nothing to the estimated cost of the rules above it.
         let ignored = JSONSchemaProps {
             description: Some("A field of etcd-druid that Druid keeps, and ignores.".to_owned()),
@@ -109,5 +112,34 @@ fn keep_fields(ours: &mut JSONSchemaProps, theirs: &JSONSchemaProps, path: &str,
         };
         fields.insert(name.clone(), ignored);
         kept.push(path);
+    }
+}
+
+/// Whether an earlier release of Druid declared the field, and its values must no longer be served. The names of restored
+/// keys can be tokens, and anybody with the role `view` can read tasks.
+fn is_withdrawn(path: &str) -> bool {
+    path.starts_with("status.result.restoreKeys.") && path.rsplit('.').next() == Some("names")
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::CustomResourceExt as _;
+    use serde_json::json;
+
+    use super::*;
+    use crate::v1alpha1::EtcdOpsTask;
+
+    #[test]
+    fn unknown_fields_are_kept_except_the_names_of_restored_keys() {
+        let mut installed = serde_json::to_value(EtcdOpsTask::crd()).unwrap();
+        let root = &mut installed["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+        let status = &mut root["properties"]["status"]["properties"];
+        let names = json!({"type": "array", "items": {"type": "string"}});
+        status["names"] = names.clone();
+        status["result"]["properties"]["restoreKeys"]["properties"]["created"]["properties"]["names"] = names;
+
+        let mut own = EtcdOpsTask::crd();
+        let kept = keep_foreign(&mut own, serde_json::from_value(installed).unwrap());
+        assert_eq!(kept, ["status.names"]);
     }
 }
