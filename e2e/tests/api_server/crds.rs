@@ -1,27 +1,31 @@
-//! A tool puts a CRD of Etcds in place that lacks Druid's fields, and has one that Druid lacks.
+//! The installed CRDs differ from Druid's: a tool has replaced them, or they are those of an earlier release.
 
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 use api::{
     crd::foreign::{WITNESS, is_complete},
-    v1alpha1::Etcd,
+    v1alpha1::{Etcd, EtcdOpsTask},
 };
 use e2e::{
     TestNamespace,
     api_server::install_crds,
     installation::ControlPlane,
     namespace::{etcd, observed},
+    tasks::config_of,
 };
 use k8s_openapi::{
     api::core::v1::ConfigMap, apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
 };
 use kube::{
-    Api,
+    Api, CustomResourceExt as _,
     api::{Patch, PatchParams},
 };
 use serde_json::{Value, json};
-use testkit::{eventually::eventually, machine::tool};
+use testkit::{
+    eventually::eventually,
+    machine::{built_binary, tool},
+};
 use tokio::{io::AsyncWriteExt as _, process::Command};
 
 const CRD: &str = "etcds.druid.gardener.cloud";
@@ -180,6 +184,55 @@ async fn controllers_report_an_incomplete_crd_and_act_on_no_pruned_etcd() -> Res
     plane.kubectl("-n team scale etcd t1 --replicas=0").await?;
     let is_done = |etcd: &Etcd| etcd.spec.replicas == 0 && observed(etcd);
     ns.wait_until("t1", "be reconciled", is_done).await.map(drop)
+}
+
+/// 0.5.0 wrote the names of restored keys into a task's status, which anybody with the role `view` can read.
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn an_upgrade_stops_serving_the_key_names_in_existing_tasks() -> Result<()> {
+    const KEY: &str = "/sessions/token";
+    let plane = ControlPlane::start().await?;
+    let ns = TestNamespace::create(&plane.api.client().await?, "team").await?;
+    let (crds, params) = (
+        Api::<CustomResourceDefinition>::all(ns.client.clone()),
+        PatchParams::default(),
+    );
+    let mut versions = json!(EtcdOpsTask::crd().spec.versions);
+    let status = &mut versions[0]["schema"]["openAPIV3Schema"]["properties"]["status"];
+    let created = &mut status["properties"]["result"]["properties"]["restoreKeys"]["properties"]["created"];
+    created["properties"]["names"] = json!({"type": "array", "items": {"type": "string"}});
+    let released = Patch::Merge(json!({"spec": {"versions": versions}}));
+    crds.patch(EtcdOpsTask::crd_name(), &params, &released).await?;
+
+    ns.start_task("keys", &config_of("task-restore-keys.yaml")?)
+        .await?;
+    let result = json!({"restoreKeys": {"created": {"count": 1, "names": [KEY]}}});
+    let status = Patch::Merge(json!({"status": {"result": result}}));
+    let read = async || plane.kubectl("-n team get etcdopstask keys -o json").await;
+    // The API server prunes the names until it serves the changed CRD.
+    eventually(async || {
+        ns.api::<EtcdOpsTask>()
+            .patch_status("keys", &params, &status)
+            .await?;
+        ensure!(read().await?.contains(KEY), "the names aren't stored");
+        Ok(())
+    })
+    .await?;
+
+    let hook = Command::new(built_binary("etcd-controller")?)
+        .arg("apply-crds")
+        .env("KUBECONFIG", plane.kubeconfig())
+        .output()
+        .await?;
+    ensure!(hook.status.success(), "{hook:?}");
+    eventually(async || {
+        let task = read().await?;
+        ensure!(!task.contains(KEY), "{task}");
+        let result = &serde_json::from_str::<Value>(&task)?["status"]["result"];
+        ensure!(result["restoreKeys"]["created"] == json!({"count": 1}), "{task}");
+        Ok(())
+    })
+    .await
 }
 
 async fn start(values: &str) -> Result<(ControlPlane, TestNamespace)> {
