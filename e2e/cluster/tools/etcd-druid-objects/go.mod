@@ -1,6 +1,6 @@
 module druid-dev/tools/etcd-druid-objects
 
-go 1.26.8
+go 1.27.0
 
 require (
 	github.com/gardener/etcd-druid/api v0.39.2

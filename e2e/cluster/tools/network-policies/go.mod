@@ -1,6 +1,6 @@
 module druid-dev/tools/network-policies
 
-go 1.26.8
+go 1.27.0
 
 require sigs.k8s.io/kube-network-policies v0.7.0
 
