@@ -17,7 +17,7 @@ jobs:
     steps:
     - uses: actions/checkout@v5
       with: {persist-credentials: false}
-    - uses: dtolnay/rust-toolchain@1.95.0
+    - uses: dtolnay/rust-toolchain@1.100.1
       with: {targets: "${{ matrix.target }}"}
     - uses: arduino/setup-protoc@v3
       with: {repo-token: "${{ github.token }}"}
@@ -47,7 +47,7 @@ jobs:
     steps:
     - uses: actions/checkout@v5
       with: {persist-credentials: false}
-    - uses: dtolnay/rust-toolchain@1.95.0
+    - uses: dtolnay/rust-toolchain@1.100.1
       with: {targets: aarch64-unknown-linux-gnu}
     - uses: mamba-org/setup-micromamba@v2
     - uses: actions/download-artifact@v4

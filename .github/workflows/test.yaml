@@ -35,7 +35,7 @@ jobs:
     - uses: actions/checkout@v5
       # The tests of upgrades build earlier releases.
       with: {fetch-depth: 0, persist-credentials: false}
-    - uses: dtolnay/rust-toolchain@1.95.0
+    - uses: dtolnay/rust-toolchain@1.100.1
       with: {components: "clippy, rustfmt"}
     - uses: actions/setup-go@v6
       with: {go-version-file: e2e/cluster/tools/go.mod, cache: false}

@@ -7,7 +7,7 @@
 # Each image contains the static program, the certificates of public CAs and the licences, and sets a user. It has no shell.
 
 # The compiler runs on the builder's architecture: under emulation it would take hours.
-FROM --platform=$BUILDPLATFORM docker.io/library/rust:1.95-bookworm AS build
+FROM --platform=$BUILDPLATFORM docker.io/library/rust:1.100-bookworm AS build
 ARG TARGETARCH
 RUN apt-get update \
  && apt-get install -y --no-install-recommends ca-certificates jq protobuf-compiler libprotobuf-dev \

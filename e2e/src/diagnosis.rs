@@ -68,7 +68,7 @@ impl TestNamespace {
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + DeserializeOwned + Clone + Debug,
     {
         let listed = self.api::<K>().list(&ListParams::default()).await;
-        listed.map(|listed| listed.items).unwrap_or_default()
+        listed.map_or_default(|listed| listed.items)
     }
 
     async fn steward_log(&self, pod: &str) -> Vec<String> {

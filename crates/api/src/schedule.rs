@@ -1,14 +1,18 @@
 //! Five-field cron schedules, always in UTC.
 
+mod utc;
+
 use std::{borrow::Cow, fmt};
 
 use croner::{
     Cron,
     parser::{CronParser, Seconds, Year},
 };
-use jiff::{Timestamp, tz::TimeZone};
+use jiff::Timestamp;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
+
+use self::utc::Utc;
 
 /// A schedule as the user wrote it: minute, hour, day of month, month and day of week, each `*`, a number, a
 /// range `a-b`, a step `*/n`, `a-b/n` or `a/n`, or a comma list of these; months and days of the week also by
@@ -47,7 +51,7 @@ impl CronSchedule {
             .year(Year::Disallowed)
             .sloppy_ranges(true)
             .build()
-            .parse(&weekday_steps_end_on_saturday(&expand_wrapping_ranges(&self.0)))
+            .parse(&expand_wrapping_ranges(&self.0))
             .map_err(|error| InvalidSchedule::Malformed {
                 schedule: self.0.clone(),
                 reason: error.to_string(),
@@ -63,20 +67,18 @@ impl CronSchedule {
 impl Schedule {
     /// The first time due after `time`, exclusively.
     pub fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
-        let zoned = time.to_zoned(TimeZone::UTC);
         self.0
-            .find_next_occurrence(&zoned, false)
+            .find_next_occurrence(&Utc(time), false)
             .ok()
-            .map(|due| due.timestamp())
+            .map(|due| due.0)
     }
 
     /// The last time due at or before `time`.
     pub fn last_until(&self, time: Timestamp) -> Option<Timestamp> {
-        let zoned = time.to_zoned(TimeZone::UTC);
         self.0
-            .find_previous_occurrence(&zoned, true)
+            .find_previous_occurrence(&Utc(time), true)
             .ok()
-            .map(|due| due.timestamp())
+            .map(|due| due.0)
     }
 }
 
@@ -138,22 +140,6 @@ fn expand_wrapping_ranges(schedule: &str) -> String {
         items.collect::<Vec<_>>().join(",")
     });
     fields.collect::<Vec<_>>().join(" ")
-}
-
-/// Writes `a/n` in the last field as `a-6/n`: the parser has Sunday both as 0 and as 7, and would step onto
-/// the latter.
-fn weekday_steps_end_on_saturday(schedule: &str) -> String {
-    let Some((rest, weekdays)) = schedule.trim_end().rsplit_once(' ') else {
-        return schedule.to_owned();
-    };
-    let item = |item: &str| match item.split_once('/') {
-        Some((from, step)) if !from.contains(['*', '-', '7']) => format!("{from}-6/{step}"),
-        _ => item.to_owned(),
-    };
-    format!(
-        "{rest} {}",
-        weekdays.split(',').map(item).collect::<Vec<_>>().join(",")
-    )
 }
 
 impl fmt::Display for CronSchedule {

@@ -193,8 +193,7 @@ pub fn certificates_hash(files: impl IntoIterator<Item = impl AsRef<[u8]>>) -> S
         all.get_or_insert_with(Sha256::new)
             .update(Sha256::digest(content));
     }
-    all.map(|hash| hex::encode(&hash.finalize()[..8]))
-        .unwrap_or_default()
+    all.map_or_default(|hash| hex::encode(&hash.finalize()[..8]))
 }
 
 /// The configuration of the stewards of one Etcd.

@@ -154,7 +154,7 @@ impl<'a> AssessedMember<'a> {
 
     pub(crate) fn orders(&self) -> MemberOrders {
         let record = self.observed.etcd_member.as_deref();
-        record.map(MemberOrders::of).unwrap_or_default()
+        record.map_or_default(MemberOrders::of)
     }
 
     /// The member's entry in the Etcd's status. It keeps the transition time of `previous` unless the status

@@ -88,7 +88,7 @@ pub(crate) fn no_alarms(members: &[AssessedMember<'_>]) -> Option<Condition> {
         .map(|(alarm, member)| format!("{alarm} for {member}"))
         .collect();
     let still_full = reported().find_map(|(_, status)| status.still_full.as_ref());
-    let cause = still_full.map(|why| format!("; {why}")).unwrap_or_default();
+    let cause = still_full.map_or_default(|why| format!("; {why}"));
     let message = format!("etcd has raised {}{cause}", list.join(", "));
     Some(Condition::new(
         no_alarms::TYPE,

@@ -69,11 +69,7 @@ pub(crate) fn assess(
             (ready::NO_MEMBERS, message) => condition(False, ready::STARTING, message),
             (reason, message) => condition(False, reason, message),
         };
-        return not_formed.because(
-            error_before_formation(cluster)
-                .map(LastError::quoted)
-                .unwrap_or_default(),
-        );
+        return not_formed.because(error_before_formation(cluster).map_or_default(LastError::quoted));
     }
     let serving = members.iter().filter(|member| serves(member)).count();
     let voters = match voters(cluster, members) {
@@ -86,7 +82,7 @@ pub(crate) fn assess(
     let missing = not_serving(cluster, members);
     let message = format!("{serving} of {voters} members serve, the quorum is {quorum}{missing}");
     let quoted = cluster.member_fault().filter(|_| !missing.is_empty());
-    let cause = quoted.map(LastError::quoted).unwrap_or_default();
+    let cause = quoted.map_or_default(LastError::quoted);
     if members.iter().filter(|member| may_serve(member)).count() < quorum {
         condition(False, why_no_quorum(cluster, members, previous), message).because(cause)
     } else if !has_endpoint {

@@ -78,7 +78,7 @@ fn help_template() -> String {
     for (title, names) in GROUPS {
         let _ = writeln!(commands, "\n {title}");
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
-            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let about = command.get_about().map_or_default(ToString::to_string);
             let _ = writeln!(commands, "  {:22}{about}", command.get_name());
         }
     }

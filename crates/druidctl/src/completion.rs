@@ -54,10 +54,7 @@ pub(crate) fn answer(command: fn() -> Command) -> bool {
     for candidate in
         engine::complete(&mut with_names(command()), args, last, folder.as_deref()).unwrap_or_default()
     {
-        let help = candidate
-            .get_help()
-            .map(|help| format!("\t{help}"))
-            .unwrap_or_default();
+        let help = candidate.get_help().map_or_default(|help| format!("\t{help}"));
         let _ = output::print(&format!("{}{help}\n", candidate.get_value().display()));
     }
     let _ = output::print(&format!("{NO_FILES}\n"));

@@ -165,9 +165,7 @@ fn version(report: &Report) -> Option<String> {
 /// One Etcd. Unless `is_wide`, the lesser problems are shortened until all fits on the screen.
 pub(crate) fn details(blank: &Page, report: &Report, is_wide: bool, now: Timestamp) -> Page {
     let (mut top, health, findings) = (blank.clone(), report.health(), report.findings());
-    let version = version(report)
-        .map(|version| format!(" · etcd {version}"))
-        .unwrap_or_default();
+    let version = version(report).map_or_default(|version| format!(" · etcd {version}"));
     top.line(&[
         tone(health).of("● "),
         Tone::Strong.of(format!("{}/{}  ", report.namespace, report.name)),
@@ -278,9 +276,7 @@ fn add_facts(page: &mut Page, report: &Report, now: Timestamp) {
         _ if !report.has_store => Tone::Warning.of("off: spec.backup.store isn't set"),
         (_, None) => Tone::Warning.of("none reported yet"),
         (oldest, Some(last)) => {
-            let from = oldest
-                .map(|oldest| format!("from {} ago ", age(oldest, now)))
-                .unwrap_or_default();
+            let from = oldest.map_or_default(|oldest| format!("from {} ago ", age(oldest, now)));
             Tone::Plain.of(if report.backups_current {
                 format!("available {from}up to the latest write")
             } else {
@@ -324,8 +320,7 @@ fn proof(proof: &BackupProof, now: Timestamp) -> Span {
     );
     let takes = proof
         .restore_seconds
-        .map(|seconds| format!(", a restore takes {seconds}s"))
-        .unwrap_or_default();
+        .map_or_default(|seconds| format!(", a restore takes {seconds}s"));
     let attempt = format!(
         "{} {} ago, {proven}",
         proof.verdict,

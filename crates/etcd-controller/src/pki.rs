@@ -216,10 +216,7 @@ impl Authority {
 
     /// When the certificate is valid, in seconds since 1970.
     fn validity(&self) -> Range<i64> {
-        self.bundle()
-            .leaf()
-            .map(|leaf| leaf.validity())
-            .unwrap_or_default()
+        self.bundle().leaf().map_or_default(|leaf| leaf.validity())
     }
 }
 

@@ -285,7 +285,7 @@ async fn an_object_of_others_is_not_changed() {
     assert_eq!(reason, "NotOurs");
     assert!(error.contains("ServiceAccount default"), "{error}");
     let account: ServiceAccount = server.get("default").unwrap();
-    assert!(account.owner_references().is_empty());
+    assert_eq!(account.owner_references(), []);
 }
 
 /// Objects that are restored from a backup of the Kubernetes cluster lose their owner references.

@@ -206,11 +206,7 @@ impl Launcher {
     fn hello(&self) -> Hello {
         Hello {
             etcd_pid: self.etcd.as_ref().map_or(0, Etcd::pid),
-            config_hash: self
-                .etcd
-                .as_ref()
-                .map(|etcd| etcd.config_hash.clone())
-                .unwrap_or_default(),
+            config_hash: self.etcd.as_ref().map_or_default(|etcd| etcd.config_hash.clone()),
             etcd_version: self.version.clone(),
         }
     }

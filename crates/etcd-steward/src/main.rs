@@ -46,7 +46,7 @@ fn help_template() -> String {
     let root = Command::augment_subcommands(clap::Command::new("etcd-steward"));
     let mut for_pods = String::new();
     for command in POD_COMMANDS.iter().filter_map(|name| root.find_subcommand(name)) {
-        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        let about = command.get_about().map_or_default(ToString::to_string);
         let _ = writeln!(for_pods, "  {:10}{about}", command.get_name());
     }
     format!(

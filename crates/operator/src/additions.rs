@@ -246,7 +246,7 @@ mod tests {
             let error = Additions::of_members(&spec(fields.clone()))
                 .check("main", &stores)
                 .err();
-            let error = error.map(|error| error.to_string()).unwrap_or_default();
+            let error = error.map_or_default(|error| error.to_string());
             assert!(
                 expected.map_or(error.is_empty(), |text| error.contains(text)),
                 "{fields}: {error}"

@@ -319,7 +319,7 @@ mod tests {
     #[test]
     fn without_a_secret_nothing_is_mounted() {
         let s3 = StoreMounts::of_store(&store("S3", None), StoreRole::Primary, None).unwrap();
-        assert!(s3.volumes.is_empty());
+        assert_eq!(s3.volumes, []);
         assert_eq!(env(&s3), [("STORAGE_CONTAINER".to_owned(), "bkp".to_owned())]);
     }
 
@@ -356,7 +356,7 @@ mod tests {
             )]
         );
         let without = StoreMounts::of_signing(&spec(serde_json::json!({"policy": "Ignore"})));
-        assert!(without.volumes.is_empty());
+        assert_eq!(without.volumes, []);
         assert_eq!(
             env(&without),
             [("SNAPSHOT_SIGNATURES".to_owned(), "Ignore".to_owned())]

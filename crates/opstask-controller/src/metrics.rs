@@ -83,7 +83,7 @@ impl TaskMetrics {
             state,
             etcd: task.spec.etcd_name.clone().unwrap_or_default(),
             etcd_namespace: task.namespace_any(),
-            error_code: error.map(|error| error.code.clone()).unwrap_or_default(),
+            error_code: error.map_or_default(|error| error.code.clone()),
         };
         let has_etcd = task
             .status

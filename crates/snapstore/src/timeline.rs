@@ -70,7 +70,7 @@ impl Timeline {
     /// What the manifest of one snapshot says. `None` if it names no timeline.
     pub fn of_snapshot(name: &SnapshotName, metadata: &SnapshotMetadata) -> Option<Self> {
         let id = metadata.cluster_id.clone()?;
-        let revision = Some(name.last_revision).filter(|_| name.kind == SnapshotKind::Full);
+        let revision = (name.kind == SnapshotKind::Full).then_some(name.last_revision);
         Some(Self {
             lineage: Lineage::of(&id, [&metadata.lineage]),
             id,

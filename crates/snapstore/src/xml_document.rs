@@ -65,7 +65,7 @@ fn root(body: &[u8]) -> Option<String> {
     loop {
         match reader.read_event().ok()? {
             Event::Start(element) | Event::Empty(element) => {
-                return Some(String::from_utf8_lossy(element.local_name().as_ref()).into_owned());
+                return Some(element.local_name().as_ref().to_owned());
             }
             Event::Eof => return None,
             _ => {}

@@ -35,7 +35,7 @@ impl SnapshotProgress {
                     Some(operation::Result::Snapshot(result)) => result.snapshot.as_ref(),
                     _ => None,
                 };
-                Self::Stored(snapshot.map(|snapshot| snapshot.name.clone()).unwrap_or_default())
+                Self::Stored(snapshot.map_or_default(|snapshot| snapshot.name.clone()))
             }
             OperationState::Failed => {
                 let error = operation.error.clone().unwrap_or_default();

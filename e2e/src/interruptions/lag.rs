@@ -27,7 +27,7 @@ use axum::{
 };
 use kube::Client;
 use parking_lot::{Mutex, MutexGuard};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use testkit::machine::setting;
 use tokio::time::sleep;
 

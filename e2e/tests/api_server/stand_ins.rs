@@ -66,10 +66,7 @@ impl Controller {
     /// The users of the last request to apply them.
     pub(crate) fn users(&self) -> Vec<steward_proto::v1::User> {
         let requests = self.stewards.users.lock();
-        requests
-            .last()
-            .map(|request| request.users.clone())
-            .unwrap_or_default()
+        requests.last().map_or_default(|request| request.users.clone())
     }
 
     pub(crate) async fn stop(self) -> anyhow::Result<()> {

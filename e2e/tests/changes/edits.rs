@@ -1,6 +1,6 @@
 //! What users do to the Etcd, and what goes wrong around it.
 
-use rand::{Rng, seq::IndexedRandom as _};
+use rand::{Rng, RngExt as _, seq::IndexedRandom as _};
 use serde_json::{Value, json};
 
 /// The name of an image and of a class that don't exist.

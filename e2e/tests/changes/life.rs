@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Result, bail, ensure};
 use api::labels::annotation::OPERATION;
 use operator::Context;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde_json::{Value, json};
 use tokio::task::{JoinHandle, spawn_local};
 

@@ -7,7 +7,7 @@ use e2e::{
     controllers::CONTROLLERS,
     edits::Edit,
 };
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 #[derive(Debug)]
 pub(crate) struct Schedule {

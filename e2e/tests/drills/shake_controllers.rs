@@ -10,7 +10,7 @@ use e2e::{
     edits::{Edit, TestEtcd},
     interruptions::run_interrupted,
 };
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use testkit::{machine::setting, writer::WriterOptions};
 
 #[derive(Debug)]

@@ -123,7 +123,7 @@ fn a_failed_compaction_writes_no_snapshot() {
         error.object().is_some_and(|name| name.starts_with("Incr-")),
         "{error}"
     );
-    assert!(out.is_empty());
+    assert_eq!(out, b"");
     assert!(
         fs::read_dir(dir.path()).unwrap().next().is_none(),
         "nothing is left behind"

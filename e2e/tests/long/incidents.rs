@@ -135,7 +135,7 @@ async fn data_that_is_too_large_is_not_waited_for() -> Result<()> {
         let mut client = ns.etcd_client().await?;
         // Like any application, this one goes on trying.
         let application = tokio::spawn(async move {
-            for key in 0_u32.. {
+            for key in 0..=u32::MAX {
                 if client
                     .put(format!("/{key}"), vec![7; 400_000], None)
                     .await

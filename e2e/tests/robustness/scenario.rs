@@ -8,7 +8,7 @@ use e2e::{
     edits::{Edit, TestEtcd, is_settled},
 };
 use futures::future::try_join_all;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 
 /// So many consecutive seeds have each procedure once.

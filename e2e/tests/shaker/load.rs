@@ -12,7 +12,7 @@ use std::{
 use anyhow::Context as _;
 use etcd_client::{Client, ConnectOptions, GetOptions, ResponseHeader, WatchOptions};
 use parking_lot::Mutex;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},

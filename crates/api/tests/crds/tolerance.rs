@@ -179,5 +179,5 @@ fn status_of_etcd_druid_is_read() {
     let status = etcd.status.unwrap();
     assert_eq!(status.conditions[0].status.as_str(), "Progressing");
     assert!(status.conditions[0].last_update_time.is_some());
-    assert!(status.last_errors.is_empty());
+    assert_eq!(status.last_errors, []);
 }

@@ -78,7 +78,7 @@ fn the_guide_shows_real_screens() {
         .split("```")
         .filter_map(|block| block.strip_prefix("text\n"));
     let shown: Vec<_> = blocks.filter(|block| block.starts_with('●')).collect();
-    assert!(!shown.is_empty());
+    assert_ne!(shown, [""; 0]);
     for screen in shown {
         assert!(
             real.iter().any(|real| real == screen),

@@ -17,11 +17,7 @@ fn markdown(name: &str, page: &Page) -> String {
         text.push_str("| reason | meaning | what to do |\n|---|---|---|\n");
         for entry in &section.entries {
             let reasons = entry.reasons.join("`, `");
-            let with = entry
-                .with
-                .as_ref()
-                .map(|with| format!(" ({with})"))
-                .unwrap_or_default();
+            let with = entry.with.as_ref().map_or_default(|with| format!(" ({with})"));
             let next = entry.next.as_ref().map_or("", |next| next.0.as_str());
             writeln!(text, "| `{reasons}`{with} | {} | {next} |", entry.meaning.0).unwrap();
         }

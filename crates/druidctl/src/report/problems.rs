@@ -172,7 +172,7 @@ impl Problem {
         let report = conditions.find(|condition| condition.reason == summary.reason);
         let cause = Cause {
             members: vec![summary.name.clone()],
-            ..report.map(Condition::cause).unwrap_or_default()
+            ..report.map_or_default(Condition::cause)
         };
         let own = report.map(|_| Origin::Member(summary.name.clone()));
         // A silent member says nothing itself. An error names its node, or else this condition does.

@@ -92,9 +92,7 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
         target.path(),
         name(chosen),
         or_dash(chosen.revision),
-        newer
-            .map(|newer| format!(", although {} contains later writes", name(newer)))
-            .unwrap_or_default(),
+        newer.map_or_default(|newer| format!(", although {} contains later writes", name(newer))),
     );
     args.consent.confirm_loss(&consequence, &target.name)?;
     // Only the user may name a survivor, because a name also allows the data of another cluster.

@@ -70,7 +70,7 @@ struct RestoreArgs {
 impl RestoreArgs {
     /// The settings that keys and objects have in common.
     fn config(&self, point: Option<&Point>) -> RestoreKeysConfig {
-        let at = self.timeline.pick(point.map(restore_point).unwrap_or_default());
+        let at = self.timeline.pick(point.map_or_default(restore_point));
         RestoreKeysConfig {
             at: (at != RestorePoint::default()).then_some(at),
             overwrite: self.overwrite.then_some(true),

@@ -96,8 +96,7 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
     page.note();
     let keys = result
         .keys
-        .map(|keys| format!(", which contains {}", counted(keys, "key")))
-        .unwrap_or_default();
+        .map_or_default(|keys| format!(", which contains {}", counted(keys, "key")));
     let consequence = format!(
         "Etcd {} will be rewound from revision {} to revision {}{keys}. All later writes will be discarded, \
          including any made from now on. Clients aren't served during the rewind. A snapshot is stored \

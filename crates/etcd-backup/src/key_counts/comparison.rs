@@ -135,8 +135,7 @@ impl fmt::Display for KeyLoss {
         } = self;
         let of_timeline = timeline
             .as_ref()
-            .map(|id| format!(" of timeline {id}"))
-            .unwrap_or_default();
+            .map_or_default(|id| format!(" of timeline {id}"));
         let gap = if *has_all_deltas {
             ""
         } else {

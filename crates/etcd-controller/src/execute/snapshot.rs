@@ -81,7 +81,7 @@ pub(crate) fn required_store(etcd: &Etcd) -> Option<String> {
 /// because no steward copies to it once the pods are gone.
 pub(crate) fn required_secondary_store(etcd: &Etcd) -> String {
     let secondary = BackupAccess::secondary(&etcd.spec.backup, None).filter(|_| etcd.spec.replicas == 0);
-    secondary.map(|access| access.store).unwrap_or_default()
+    secondary.map_or_default(|access| access.store)
 }
 
 /// Starts or polls the snapshot for `purpose`. Returns `None` if [`required_store`] requires none.

@@ -22,7 +22,7 @@ pub enum OptionError {
     Managed,
     #[error("etcd has no such option in its configuration file, or Druid doesn't support it")]
     Unknown,
-    #[error("etcd {version} doesn't know this option{}", .instead.map(|name| format!(": use {name}")).unwrap_or_default())]
+    #[error("etcd {version} doesn't know this option{}", .instead.map_or_default(|name| format!(": use {name}")))]
     OtherVersion {
         version: EtcdVersion,
         /// The option that has taken its place.

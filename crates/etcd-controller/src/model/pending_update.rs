@@ -53,7 +53,7 @@ impl RequestedUpdate {
         etcd_image: &str,
         existing: Option<&StatefulSet>,
     ) -> Self {
-        let applied = existing.map(AppliedState::of).unwrap_or_default();
+        let applied = existing.map_or_default(AppliedState::of);
         let generation = etcd.metadata.generation.unwrap_or_default();
         let spec_hash = hash(&EtcdSpec {
             maintenance: None,

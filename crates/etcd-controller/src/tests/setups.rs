@@ -77,10 +77,7 @@ impl Cluster {
 
     fn error(&self) -> String {
         let errors = self.etcd().status.unwrap().last_errors;
-        errors
-            .first()
-            .map(|error| error.description.clone())
-            .unwrap_or_default()
+        errors.first().map_or_default(|error| error.description.clone())
     }
 
     fn rollback(&self) -> Option<RollbackState> {

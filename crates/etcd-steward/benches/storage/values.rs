@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, str::FromStr, sync::LazyLock};
 
 use anyhow::{Error, bail};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Values {

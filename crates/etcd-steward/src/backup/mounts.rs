@@ -24,7 +24,7 @@ pub struct Mounts {
 impl Mounts {
     pub(crate) fn secrets(&self) -> BackupSecrets {
         BackupSecrets::new(&self.spec, |role| {
-            self.paths.get(&role).map(|path| read(path)).unwrap_or_default()
+            self.paths.get(&role).map_or_default(|path| read(path))
         })
     }
 

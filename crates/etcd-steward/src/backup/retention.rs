@@ -40,7 +40,7 @@ const MAX_PAUSE: Duration = Duration::from_hours(1);
 
 pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     let Some(period) = context.settings.retention_period else {
-        return pending().await;
+        pending().await
     };
     let (reported, mut locked) = (EventDeduplicator::default(), 0);
     let mut delay = period.min(MAX_FIRST_DELAY);

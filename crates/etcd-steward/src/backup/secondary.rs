@@ -48,7 +48,7 @@ const LAST_COPY_TIMEOUT: Duration = Duration::from_mins(3);
 
 pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     let Some(secondary) = &context.secondary else {
-        return pending().await;
+        pending().await
     };
     // Before the first full snapshot there is nothing to copy. The sender exists as long as the context.
     let _ = context

@@ -26,7 +26,7 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
                  spec.backup.deltaSnapshotPeriod"
             );
             context.report_warning(MANY_BACKUPS, &note).await;
-            return pending().await;
+            pending::<()>().await;
         }
     }
 }

@@ -131,8 +131,7 @@ pub(super) async fn take_full(
         database_sha256: Some(spooled.summary.sha256.to_string()),
         outlives: context
             .cluster_id()
-            .map(|id| context.claims.outlived(&id))
-            .unwrap_or_default(),
+            .map_or_default(|id| context.claims.outlived(&id)),
         last_event: Box::pin(last_event::last_event(&context.etcd, revision)).await,
         ..context.metadata()
     };

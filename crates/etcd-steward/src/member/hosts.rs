@@ -54,7 +54,7 @@ pub async fn keep_hosts(context: MemberContext, file: PathBuf) {
             .filter(|end| now < *end)
             .min();
         tokio::select! {
-            () = sleep(expiry.map(until).unwrap_or_default()), if expiry.is_some() => {}
+            () = sleep(expiry.map_or_default(until)), if expiry.is_some() => {}
             Ok(()) = changes.changed() => {}
             else => return,
         }

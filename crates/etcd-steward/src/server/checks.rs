@@ -97,7 +97,7 @@ impl Api {
         };
         Ok(GetV2DataResponse {
             done: true,
-            found: found.map(|found| found.to_string()).unwrap_or_default(),
+            found: found.map_or_default(|found| found.to_string()),
         })
     }
 }

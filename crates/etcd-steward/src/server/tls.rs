@@ -231,7 +231,9 @@ fn read(folder: &Path, previous_custom: Option<&CustomCertificates>) -> Result<L
         roots.roots.extend_from_slice(&custom.trusted_cas.roots);
     }
     // A caller without a certificate is refused by the API, with a reason, and not by the handshake.
-    let mut server = ServerConfig::builder()
+    let mut server = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| invalid(&ca, &error))?
         .with_client_cert_verifier(verifier(roots, &ca)?)
         .with_cert_resolver(Arc::new(Resolver {
             managed,

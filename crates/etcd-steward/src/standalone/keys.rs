@@ -119,7 +119,7 @@ pub async fn run_for_objects(verb: VerbForObjects) -> ExitCode {
             let work = async {
                 // A name must not overwrite its namesakes in other namespaces unless the user has asked for all.
                 let subject = Subject::Objects(args.objects.selector(Scope::NoNamespace)?);
-                let point = args.at.clone().map(RestorePoint::from).unwrap_or_default();
+                let point = args.at.clone().map_or_default(RestorePoint::from);
                 restore(&args.restore, subject, point, false).await
             };
             run_restore(&args.restore, work).await

@@ -230,11 +230,7 @@ impl TreeBuilder {
         let rest = level_page.children.split_off(count);
         let children = std::mem::replace(&mut level_page.children, rest);
         let page = write_branch(pages, &children).map_err(Error::io("write a database page"))?;
-        let first = children
-            .into_iter()
-            .next()
-            .map(|(key, _)| key)
-            .unwrap_or_default();
+        let first = children.into_iter().next().map_or_default(|(key, _)| key);
         self.add_child(pages, level + 1, first, page)
     }
 

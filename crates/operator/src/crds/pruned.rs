@@ -108,7 +108,7 @@ impl RefusePruned {
     }
 
     fn check(&self, line: &[u8]) -> Result<(), Pruned> {
-        let objects = serde_json::from_slice(line).map(Line::pruned).unwrap_or_default();
+        let objects = serde_json::from_slice(line).map_or_default(Line::pruned);
         let Some(kind) = objects.first().map(|object| object.kind.clone()) else {
             return Ok(());
         };

@@ -74,11 +74,7 @@ pub(super) async fn admit(
     named_account: Option<&str>,
 ) -> Result<Admitted, JobError> {
     let namespace = job.namespace_any();
-    let template = job
-        .spec
-        .as_ref()
-        .map(|spec| spec.template.clone())
-        .unwrap_or_default();
+    let template = job.spec.as_ref().map_or_default(|spec| spec.template.clone());
     let (metadata, pod) = (
         template.metadata.unwrap_or_default(),
         template.spec.unwrap_or_default(),

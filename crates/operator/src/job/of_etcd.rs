@@ -37,11 +37,7 @@ impl StewardJob {
             image: own_image.unwrap_or(default_image).to_owned(),
             args: vec![command.name().to_owned()],
             scratch: backup.scratch_volume.clone(),
-            stores: backup
-                .signing
-                .as_ref()
-                .map(StoreMounts::of_signing)
-                .unwrap_or_default(),
+            stores: backup.signing.as_ref().map_or_default(StoreMounts::of_signing),
             resources: backup
                 .snapshot_compaction
                 .as_ref()

@@ -170,7 +170,7 @@ fn request(task: &EtcdOpsTask, etcd: &Etcd, attempt: u32) -> Result<CreateSnapsh
         Some(SnapshotType::Full) => proto::SnapshotType::Full,
         Some(SnapshotType::Delta) => proto::SnapshotType::Delta,
         other => {
-            let other = other.map(SnapshotType::as_str).unwrap_or_default();
+            let other = other.map_or_default(SnapshotType::as_str);
             return Err(TaskError::unsupported(format!(
                 "unknown type of snapshot {other:?}"
             )));

@@ -66,7 +66,7 @@ pub(crate) async fn take_turn(
             return Ok(Some(already_run(message)));
         }
     };
-    let in_etcd = context.etcd.as_deref().map(recorded_intents).unwrap_or_default();
+    let in_etcd = context.etcd.as_deref().map_or_default(recorded_intents);
     let holder = holder(&own, &entries, in_etcd);
     if !entries.contains(&holder) {
         store(&api, version.as_deref(), entries, holder.clone()).await?;

@@ -44,8 +44,7 @@ pub(crate) async fn publish_end(context: &Context, task: &EtcdOpsTask, etcd: Opt
     let status = task.status.as_ref();
     let message = status
         .and_then(|status| status.last_operation.as_ref())
-        .map(|last| last.description.clone())
-        .unwrap_or_default();
+        .map_or_default(|last| last.description.clone());
     info!(?state, message, "task has finished");
     let events = &context.events;
     let note = format!("task {}: {message}", task.name_any());

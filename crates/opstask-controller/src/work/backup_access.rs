@@ -58,10 +58,8 @@ pub(crate) fn snapshot_request(task: &EtcdOpsTask, etcd: &Etcd) -> CreateSnapsho
         .then(BackupSecrets::default);
     let secrets = read_for(task, etcd).or(without_secrets.as_ref());
     CreateSnapshotRequest {
-        store: BackupAccess::of(etcd)
-            .map(|access| access.store)
-            .unwrap_or_default(),
-        secrets: secrets.map(BackupSecrets::fingerprint).unwrap_or_default(),
+        store: BackupAccess::of(etcd).map_or_default(|access| access.store),
+        secrets: secrets.map_or_default(BackupSecrets::fingerprint),
         ..CreateSnapshotRequest::default()
     }
 }

@@ -69,9 +69,7 @@ impl CredentialFields {
 
     /// The value as it is stored; empty if there is none.
     pub(crate) fn bytes(&self, name: &str) -> &[u8] {
-        self.find(name)
-            .map(|field| field.value.as_slice())
-            .unwrap_or_default()
+        self.find(name).map_or_default(|field| field.value.as_slice())
     }
 
     fn text(&self, name: &str) -> Result<String> {

@@ -347,7 +347,7 @@ async fn altered_snapshots_are_not_copied() {
     fs::write(&stored.object.key, snapshot("fake")).unwrap();
     let failed = copied(&source, &target).await.failed;
     assert_eq!(failed[0].1.kind(), ErrorKind::Corrupt);
-    assert!(listed(&target).await.is_empty());
+    assert_eq!(listed(&target).await, []);
 }
 
 /// Stores the snapshot [`full`] without its manifest: the container is away when that is written.

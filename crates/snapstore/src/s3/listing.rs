@@ -248,7 +248,7 @@ impl Marker {
         let mut query = vec![("prefix", prefix), (listing, "")];
         if let Some(Self { key, id }) = marker {
             query.push(("key-marker", key));
-            query.extend(Some((id_name, id.as_str())).filter(|_| !id.is_empty()));
+            query.extend((!id.is_empty()).then_some((id_name, id.as_str())));
         }
         query
     }

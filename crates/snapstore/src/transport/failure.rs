@@ -69,7 +69,7 @@ impl RequestFailure {
             is_untrusted,
             status: 0,
             code: String::new(),
-            message: error.source().map(error_chain).unwrap_or_default(),
+            message: error.source().map_or_default(error_chain),
             hint: if is_untrusted { hint } else { "" }.to_owned(),
             retry_after: None,
         }

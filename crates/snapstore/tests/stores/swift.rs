@@ -166,7 +166,7 @@ async fn tokens(State(shared): State<Arc<Shared>>, Json(request): Json<Value>) -
     let header = |name| answer.headers()[name].to_str().unwrap().to_owned();
     let is_bad = shared
         .bad_tokens
-        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1))
+        .try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1))
         .is_ok();
     let token = if is_bad {
         "expired".to_owned()

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, convert::Infallible, ops::Range, time::Duration
 use anyhow::ensure;
 use axum::{body::Body, http::Uri};
 use futures::{StreamExt as _, stream};
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use serde_json::{Value, json};
 use testkit::eventually::eventually;
 use tokio::{

@@ -17,7 +17,7 @@ use e2e::{
 use futures::{StreamExt as _, TryStreamExt as _, future::pending, stream};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::DeleteParams;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 use testkit::machine::setting;
 use tokio::time::sleep;

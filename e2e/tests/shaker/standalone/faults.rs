@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use etcd_client::{Client, Compare, CompareOp, Txn, TxnOp};
 use etcd_storage::checksum::Sha256Sum;
 use nix::sys::signal::Signal;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use testkit::{
     etcd_server::{MemberAddress, number},
     standalone::{LoneSteward, StockCluster, wait_for},

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use etcd_storage::schema::MinorVersion;
 use jiff::{SignedDuration, Timestamp};
 use nix::sys::signal::Signal;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 use testkit::{
     etcd_server::{Etcd, number},
@@ -115,8 +115,8 @@ impl Life {
     }
 
     fn chooses(&mut self, detail: &'static str) -> bool {
-        let is_chosen = self.rng.random();
-        self.details.extend(Some(detail).filter(|_| is_chosen));
+        let is_chosen: bool = self.rng.random();
+        self.details.extend(is_chosen.then_some(detail));
         is_chosen
     }
 

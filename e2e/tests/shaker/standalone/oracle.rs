@@ -29,7 +29,7 @@ impl Oracle<'_> {
     /// Checks the history that the user means.
     pub(super) fn check(&mut self, meant: &History, rng: &mut StdRng) -> Result<()> {
         self.restore(meant, &[], meant.last().0, false)?;
-        for revision in meant.states.keys().choose_multiple(rng, REVISIONS) {
+        for revision in meant.states.keys().sample(rng, REVISIONS) {
             self.restore(meant, &["--revision", &revision.to_string()], *revision, false)?;
         }
         self.check_moments(meant)

@@ -33,7 +33,7 @@ async fn move_leader_repeatedly(rig: &Rig) -> anyhow::Result<(Arc<AtomicUsize>, 
     // Aborted when it is dropped.
     let mut task = JoinSet::new();
     task.spawn(async move {
-        for round in 0.. {
+        for round in 0..=usize::MAX {
             // The long pauses let a busy steward see who leads.
             let pause = if round % 2 == 1 { 1000 } else { 150 };
             tokio::time::sleep(Duration::from_millis(pause)).await;

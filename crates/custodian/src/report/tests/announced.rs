@@ -52,7 +52,7 @@ fn an_announced_stop_becomes_a_warning_once_if_it_lasts() {
     let states = [(0, &down), (299, &down), (300, &down), (400, &down)];
     assert_eq!(warnings(&healthy, &states), [&[][..], &[], &BOTH, &[]]);
     let states = [(0, &down), (20, &healthy), (400, &healthy)];
-    assert!(warnings(&healthy, &states).concat().is_empty());
+    assert_eq!(warnings(&healthy, &states).concat(), [""; 0]);
 }
 
 /// The first member's pod is gone, and its claim was deleted at this time.

@@ -111,7 +111,7 @@ fn a_database_that_outgrows_its_volume_is_reported_in_time() {
         data_volumes_ready::TYPE,
         ("True", "VolumesBound"),
     );
-    assert!(large.events(&cluster("8Gi", "16Gi")).is_empty());
+    assert_eq!(large.events(&cluster("8Gi", "16Gi")), [""; 0]);
     let status = large.status();
     let message = &find_condition(&status.conditions, data_volumes_ready::TYPE)
         .unwrap()

@@ -11,7 +11,7 @@ use crate::adopt::{fields::entries, source::Source};
 
 pub(super) fn account_for(account: &mut Account, source: &Source) {
     let claims = source.manifest["spec"]["volumeClaimTemplates"].as_array();
-    let claims = claims.map(Vec::as_slice).unwrap_or_default();
+    let claims = claims.map_or_default(Vec::as_slice);
     let name_of = |claim: &Value| claim["metadata"]["name"].as_str().unwrap_or_default().to_owned();
     let data = data_mount(source).map(|mount| mount.name.clone());
     let data = data.or_else(|| claims.first().map(name_of));

@@ -91,7 +91,7 @@ impl SourceArgs {
     /// The rules of a rewind, except that no cluster is to start on the data.
     pub(in crate::cli) fn rules(&self, point: Option<&Point>) -> Rules {
         Rules {
-            point: point.cloned().map(RestorePoint::from).unwrap_or_default(),
+            point: point.cloned().map_or_default(RestorePoint::from),
             running_cluster: self.running_cluster.clone(),
             ..self.timeline.rules(Purpose::Check)
         }
@@ -215,7 +215,7 @@ pub(in crate::cli) fn caveats(
 ) -> Vec<String> {
     keys::caveats(
         backups,
-        &point.cloned().map(Into::into).unwrap_or_default(),
+        &point.cloned().map_or_default(Into::into),
         plan,
         revision,
     )

@@ -113,9 +113,7 @@ impl Lines {
             kind: id.kind(),
             namespace: id.namespace,
             name: id.name,
-            managers: written
-                .map(|metadata| metadata.writers(entry.time()))
-                .unwrap_or_default(),
+            managers: written.map_or_default(|metadata| metadata.writers(entry.time())),
             encrypted: matches!(metadata, Err(Unreadable::Encrypted { .. })),
         };
         if self.log.format == Format::Json {

@@ -107,10 +107,7 @@ impl NewestState {
             restorable: revision.is_some(),
             unknown: plan.is_ok() && revision.is_none(),
             revision,
-            left_out: plan
-                .as_ref()
-                .map(|plan| plan.left_out.clone())
-                .unwrap_or_default(),
+            left_out: plan.as_ref().map_or_default(|plan| plan.left_out.clone()),
             damage,
             passed_over: plan
                 .iter()

@@ -88,8 +88,7 @@ impl CaReplacement {
         let before = self.druid_ca.cas();
         let lagging = before
             .step()
-            .map(|_| self.awaited(&before, Duration::ZERO))
-            .unwrap_or_default();
+            .map_or_default(|_| self.awaited(&before, Duration::ZERO));
         let find_lagging = |cas: &CaSet| {
             let mut missing = self.awaited(
                 cas,
@@ -180,11 +179,7 @@ fn is_foreign(caches: &Caches, scope: &Scope, member: &Guarded<EtcdMember>) -> b
 /// Whether the member's steward may be running: its Etcd doesn't hibernate, and its last heartbeat is recent.
 fn may_run(caches: &Caches, member: &Guarded<EtcdMember>, now: Timestamp) -> bool {
     let namespace = member.namespace_any();
-    let etcd = member
-        .labels()
-        .get(OWNED_BY)
-        .map(String::as_str)
-        .unwrap_or_default();
+    let etcd = member.labels().get(OWNED_BY).map_or_default(String::as_str);
     let set = caches.stateful_sets.get(&namespace, etcd);
     let hibernates = set.is_some_and(|set| {
         let spec = set.0.as_ref().ok().and_then(|set| set.spec.as_ref());

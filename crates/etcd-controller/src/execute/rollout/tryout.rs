@@ -38,8 +38,7 @@ impl Candidate<'_> {
                 .set
                 .spec
                 .as_ref()
-                .map(|spec| spec.template.clone())
-                .unwrap_or_default(),
+                .map_or_default(|spec| spec.template.clone()),
             Self::Withheld(setup) => setup.template.clone(),
         }
     }

@@ -53,7 +53,7 @@ pub(super) fn planned_config_map(
 /// with.
 pub fn hash(cluster: &ValidatedCluster, layout: &Layout, ordinal: u32) -> String {
     let config = etcd(cluster, layout, ordinal);
-    config.as_object().map(etcd_config_hash).unwrap_or_default()
+    config.as_object().map_or_default(etcd_config_hash)
 }
 
 fn steward(cluster: &ValidatedCluster, layout: &Layout) -> StewardConfig {

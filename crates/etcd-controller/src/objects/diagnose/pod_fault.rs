@@ -120,10 +120,7 @@ impl fmt::Display for PodFault {
                 code,
                 words,
             } => {
-                let words = words
-                    .as_ref()
-                    .map(|words| format!(" ({words})"))
-                    .unwrap_or_default();
+                let words = words.as_ref().map_or_default(|words| format!(" ({words})"));
                 write!(
                     f,
                     "container {container} of pod {pod} exits with code {code}{words}: see the container's log, \

@@ -113,11 +113,7 @@ impl SecretWatch {
             let events = watcher(api, watcher::Config::default().page_size(PAGE_SIZE)).default_backoff();
             let etcds = events.flat_map(move |event| {
                 let event = event.inspect_err(|error| warn!(%error, "the watch of Secrets failed, retrying"));
-                stream::iter(
-                    event
-                        .map(|event| this.apply(scope.as_deref(), &event))
-                        .unwrap_or_default(),
-                )
+                stream::iter(event.map_or_default(|event| this.apply(scope.as_deref(), &event)))
             });
             etcds.boxed()
         });
@@ -245,9 +241,9 @@ mod tests {
         let (watch, etcd) = (SecretWatch::default(), object("main", "1"));
         watch.follow(&etcd, Reader::Driver, &["a".to_owned()].into());
         watch.follow(&etcd, Reader::Driver, &["b".to_owned()].into());
-        assert!(watch.apply(None, &Apply(object("a", "2"))).is_empty());
+        assert_eq!(watch.apply(None, &Apply(object("a", "2"))), []);
         for event in [Init, InitDone] {
-            assert!(watch.apply(Some("other"), &event).is_empty());
+            assert_eq!(watch.apply(Some("other"), &event), []);
         }
         watch.forget(&etcd);
         assert!(watch.0.lock().is_empty());

@@ -44,8 +44,7 @@ impl PrefixClaims {
         self.own
             .lock()
             .get(id)
-            .map(|claim| claim.outlived.clone())
-            .unwrap_or_default()
+            .map_or_default(|claim| claim.outlived.clone())
     }
 
     /// Withdraws the claim of a cluster that has stored nothing. If it begins later, it must not seem to have run beside the

@@ -31,7 +31,7 @@ pub(super) async fn read(context: &MemberContext) -> (Records, RecoveryOrder) {
             return (Records::default(), RecoveryOrder::None);
         }
     };
-    let orders = own.as_ref().map(MemberOrders::of).unwrap_or_default();
+    let orders = own.as_ref().map_or_default(MemberOrders::of);
     let lacks_members = own.as_ref().is_some_and(|own| kubernetes.lacks_members(own));
     let status = own.and_then(|own| own.status);
     let mut records = Records {

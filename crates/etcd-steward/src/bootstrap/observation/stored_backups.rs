@@ -81,9 +81,7 @@ async fn newest_state(backups: &mut Backups) -> Result<Option<(String, i64)>, Re
 
 fn describe(source: &BackupSource, error: &(dyn Error + 'static)) -> Failure {
     let kind = ErrorKind::of_cause(error);
-    let reason = kind
-        .map(|kind| format!(" ({})", kind.reason()))
-        .unwrap_or_default();
+    let reason = kind.map_or_default(|kind| format!(" ({})", kind.reason()));
     let (location, error) = (source.store.location(), error_chain(error));
     warn!(location, error, "failed to read the backup store");
     let message = match &source.endpoint {

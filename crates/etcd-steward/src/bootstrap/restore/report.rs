@@ -208,9 +208,8 @@ impl<'a> RestoreReport<'a> {
             let raised_to = last.as_ref().and_then(|last| last.raised_to);
             let this = last.filter(|last| last.start_time.as_ref() == Some(&self.start_time));
             let revision = this.as_ref().and_then(|this| this.revision);
-            let (reason, cluster_id, replaced_cluster_ids) = this
-                .map(|this| (this.reason, this.cluster_id, this.replaced_cluster_ids))
-                .unwrap_or_default();
+            let (reason, cluster_id, replaced_cluster_ids) =
+                this.map_or_default(|this| (this.reason, this.cluster_id, this.replaced_cluster_ids));
             let mut restoration = Restoration {
                 reason,
                 revision,

@@ -102,7 +102,7 @@ impl KeysReport {
 
     /// Says which flags bring back the overwritten or deleted values, which are stored in `timeline`.
     pub(super) fn undo(&self, timeline: Option<&str>) -> String {
-        let timeline = timeline.map(|id| format!("--timeline {id} ")).unwrap_or_default();
+        let timeline = timeline.map_or_default(|id| format!("--timeline {id} "));
         let revision = self.cluster_revision;
         if self.is_exact {
             format!("to undo this restore, run the command again with {timeline}--exact --at rev:{revision}")

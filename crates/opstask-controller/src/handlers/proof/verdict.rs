@@ -84,9 +84,9 @@ pub(super) fn record(
     let proven = (verdict == ProofVerdict::Proven).then(|| time.clone());
     Some(BackupProof {
         verdict,
-        message: end
-            .map(|end| end.message[..end.message.floor_char_boundary(MAX_MESSAGE_BYTES)].to_owned())
-            .unwrap_or_default(),
+        message: end.map_or_default(|end| {
+            end.message[..end.message.floor_char_boundary(MAX_MESSAGE_BYTES)].to_owned()
+        }),
         store: result.store,
         chain: if result.restored.is_some() {
             chain

@@ -330,7 +330,7 @@ impl<'a> SurvivingData<'a> {
             members: answering.map(|member| member.name.clone()).collect(),
             restoring_member: offer.member.name.clone(),
             source: source.clone(),
-            source_cluster_id: data.map(|data| data.cluster_id.clone()).unwrap_or_default(),
+            source_cluster_id: data.map_or_default(|data| data.cluster_id.clone()),
             min_revision: revision,
             highest_revision: self.highest_revision(),
             etcd_uid: None,

@@ -154,10 +154,7 @@ pub(super) fn auth_revision(members: &[Member]) -> i64 {
 }
 
 pub(super) fn describe_loss(loss: &RewindLoss, check: &SourceCheck) -> String {
-    let keys = check
-        .keys
-        .map(|keys| format!(" (keys: {keys})"))
-        .unwrap_or_default();
+    let keys = check.keys.map_or_default(|keys| format!(" (keys: {keys})"));
     let summary = format!(
         "revision {}{keys} can be restored; all writes since then would be lost, so far up to revision {}",
         loss.after_revision, loss.last_revision

@@ -109,7 +109,7 @@ impl<'a> Suspect<'a> {
             Some(pod) => self.crash_loop(pod, fault).or_else(|| {
                 Some(Failure {
                     description: self.overdue_start(pod, fault, now)?,
-                    cause: fault.map(PodFault::cause).unwrap_or_default(),
+                    cause: fault.map_or_default(PodFault::cause),
                 })
             }),
             None => self.overdue_creation(now).map(Failure::from),
