@@ -57,7 +57,7 @@ run() { # run RECORD RECIPE [ARGUMENT]: sets result
   before=$(inputs "$@") || { rm -f "$record".{passed,log} && return 0; }
   if [[ -f $record.passed && ! ${CI:-} ]]; then
     if [[ $before == "$(<"$record.passed")" ]]; then result=unchanged && return 0; fi
-    echo "changed: $(sort "$record.passed" - <<<"$before" | uniq -u | sed -E 's/.* //; s,.*/(deps|debug)/,,' | sort -u | sed -n 1,8p | xargs)"
+    echo "changed: $(sort "$record.passed" - <<<"$before" | uniq -u | sed -E 's/.* //; s,.*/(out|debug)/,,' | sort -u | sed -n 1,8p | xargs)"
   fi
   rm -f "$record.passed"
   just "$@" 2>&1 | tee "$record.log" || return 0

@@ -26,7 +26,11 @@ pub fn write_kubeconfig(url: &str, file: &Path) -> anyhow::Result<()> {
 /// names.
 pub fn built_binary(name: &str) -> anyhow::Result<PathBuf> {
     let test = env::current_exe()?;
-    let folder = test.ancestors().nth(2).context("the target folder")?;
+    // Cargo doesn't promise how deep it puts a test. The folder of the profile is the one with its lock.
+    let folder = test
+        .ancestors()
+        .find(|folder| folder.join(".cargo-lock").exists())
+        .with_context(|| format!("{} isn't in a target folder of cargo", test.display()))?;
     let profile = env::var_os("DRUID_PROGRAMS").map(|profile| folder.with_file_name(profile));
     Ok(profile.as_deref().unwrap_or(folder).join(name))
 }
