@@ -378,7 +378,6 @@ mod tests {
 
     #[test]
     fn a_mistake_in_the_custom_certificates_leaves_druid_its_access() {
-        let _ = aws_lc_rs::default_provider().install_default();
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path();
         let start = || Certificates::new(path.to_owned(), "lab", "t1");
