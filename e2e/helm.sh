@@ -13,7 +13,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 # The chart and the programs of the last release.
-released=c5d66569
+released=5029aa7d
 "$HERE/../releases/install.sh" $released --back
 today=(deploy/helm/druid --values "$HERE/values.yaml")
 earlier=("$CACHE/releases/$released/src/deploy/helm/druid" --values "$HERE/values.yaml" --set "image.registry=$REGISTRY/released,image.tag=$released")

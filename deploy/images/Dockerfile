@@ -1,6 +1,6 @@
 # Images of Druid's programs, with one target for each. This is the way to build them on a system other than Linux:
 #
-#   docker build -f deploy/images/Dockerfile --target etcd-steward -t druid/etcd-steward:0.6.0 .
+#   docker build -f deploy/images/Dockerfile --target etcd-steward -t druid/etcd-steward:0.7.0 .
 #
 # `--platform linux/amd64,linux/arm64` builds both architectures, and `--build-arg PROFILE=dev` builds quickly, without optimizing.
 # For another architecture, buildah 1.28 needs its own as `--build-arg BUILDPLATFORM=linux/amd64`.

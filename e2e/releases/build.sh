@@ -44,5 +44,5 @@ build() { # build COMMIT
 
 mkdir -p "$CACHE/releases"
 lock "$CACHE/releases/lock"
-(($#)) || set -- 6343aefc c5d66569
+(($#)) || set -- c5d66569 5029aa7d
 for commit; do [[ -d $CACHE/releases/$commit/bin ]] || build "$commit"; done

@@ -39,7 +39,7 @@ pub const PICK_TIMELINE: &str = "PickTimeline";
 pub const SELECT_KEYS: &str = "SelectKeys";
 
 /// The last capability that the previous release has added. Older stewards don't report it.
-const OF_PREVIOUS_RELEASE: &str = "RestoreKeysExactly";
+const OF_PREVIOUS_RELEASE: &str = SELECT_KEYS;
 
 impl EtcdMemberStatus {
     /// Whether a steward that is older than the previous release has written this status. That steward may have been

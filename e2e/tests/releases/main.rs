@@ -17,17 +17,7 @@ use self::interface::Interface;
 /// The interface of the last release.
 const INTERFACE: &str = "e2e/releases/interface.txt";
 /// Parts of that interface that were removed on purpose. The changelog gives the upgrade step for each.
-const REMOVED: [&str; 2] = ["command etcd-steward launch", "--no-kubernetes"];
-/// The groups in the result of a restore of keys. Their field `names` was removed on purpose too.
-const KEY_GROUPS: [&str; 7] = [
-    "changed",
-    "created",
-    "deleted",
-    "different",
-    "identical",
-    "leased",
-    "overwritten",
-];
+const REMOVED: [&str; 0] = [];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -50,10 +40,6 @@ fn crds_protos_values_flags_and_metrics_of_the_last_release_still_exist() -> Res
     let today = Interface::of(&root(), &built_binary("")?, steward_proto::FILE_DESCRIPTOR_SET)?;
     let mut released: Interface = fs::read_to_string(root().join(INTERFACE))?.parse()?;
     released.remove(&REMOVED);
-    for group in KEY_GROUPS {
-        let names = format!("crd v1alpha1/EtcdOpsTask.status.result.restoreKeys.{group}.names");
-        released.remove(&[&names, &format!("{names}[]")]);
-    }
     let breaks = comparison::breaks(&released, &today);
     ensure!(breaks.is_empty(), "{}", breaks.join("\n"));
     Ok(())

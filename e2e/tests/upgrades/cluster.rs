@@ -194,17 +194,19 @@ impl Cluster {
         self.ns.wait_until("t1", "be healthy", is_healthy).await.map(drop)
     }
 
-    /// Its clients may be in any namespace.
-    pub(crate) async fn check_that_it_stays_open(&self) -> Result<()> {
-        let policies = self
-            .ns
-            .api::<NetworkPolicy>()
-            .list(&ListParams::default())
-            .await?;
-        ensure!(policies.items.is_empty(), "{policies:?}");
+    pub(crate) async fn network_policies(&self) -> Result<Value> {
+        let api = self.ns.api::<NetworkPolicy>();
+        let policies = api.list(&ListParams::default()).await?;
+        Ok(policies.into_iter().map(|policy| json!(policy.spec)).collect())
+    }
+
+    /// An upgrade must neither open a port, nor lock out a client.
+    pub(crate) async fn check_that_ports_stay_closed(&self, before: &Value) -> Result<()> {
+        let now = self.network_policies().await?;
+        ensure!(now == *before, "the NetworkPolicies {before} became {now}");
         let status = self.ns.api::<Etcd>().get("t1").await?.status;
         let open_ports = status.unwrap_or_default().open_ports;
-        ensure!(open_ports.is_empty() == self.kind.has_tls(), "{open_ports:?}");
+        ensure!(open_ports.is_empty(), "{open_ports:?}");
         Ok(())
     }
 

@@ -30,9 +30,9 @@ const KINDS: [Kind; 8] = [
     Kind::Encrypted,
 ];
 /// The release from which users can upgrade, and to which they can go back.
-const LAST_RELEASE: &str = "c5d66569";
+const LAST_RELEASE: &str = "5029aa7d";
 /// The release before that one.
-const UNSUPPORTED_RELEASE: &str = "6343aefc";
+const UNSUPPORTED_RELEASE: &str = "c5d66569";
 /// The tag of today's images.
 const TODAY: &str = "dev";
 
@@ -78,6 +78,7 @@ async fn starting_on(
 async fn scenario(ns: TestNamespace, kind: Kind, all: &Barrier) -> Result<()> {
     let mut cluster = Box::pin(Cluster::start(ns, kind)).await?;
     let before = cluster.processes().await?;
+    let policies = cluster.network_policies().await?;
     all.wait().await;
     cluster.begin_task().await?;
 
@@ -86,7 +87,7 @@ async fn scenario(ns: TestNamespace, kind: Kind, all: &Barrier) -> Result<()> {
     cluster.check_that_update_waits(&before).await?;
     cluster.open_window().await?;
     cluster.wait_for_pods_of(TODAY).await?;
-    cluster.check_that_it_stays_open().await?;
+    cluster.check_that_ports_stay_closed(&policies).await?;
     cluster.check_jobs().await?;
     Box::pin(cluster.check_restore()).await?;
 

@@ -6,8 +6,8 @@ use api::steward::FILE;
 
 use super::*;
 
-const RELEASES: [&str; 6] = [
-    "304eeaf", "539ee5f", "180aea7d", "b0ab6148", "6343aefc", "c5d66569",
+const RELEASES: [&str; 7] = [
+    "304eeaf", "539ee5f", "180aea7d", "b0ab6148", "6343aefc", "c5d66569", "5029aa7d",
 ];
 
 /// The Etcd `main` with three members and TLS, as a release has left it.
@@ -97,7 +97,7 @@ async fn edits_reach_the_files_of_an_earlier_release() {
 
 #[tokio::test]
 async fn a_pinned_image_needs_no_launcher() {
-    let server = recorded("c5d66569");
+    let server = recorded("5029aa7d");
     edit(&server, |spec| spec["backup"]["image"] = json!("steward:old")).await;
     let pod = server
         .get::<StatefulSet>("main")
@@ -124,5 +124,8 @@ async fn releases_are_told_apart_by_their_reports() {
         let member: EtcdMember = recorded(release).get("main-0").unwrap();
         member.status.unwrap().is_from_outdated_steward()
     };
-    assert_eq!(RELEASES.map(is_outdated), [true, true, true, true, true, false]);
+    assert_eq!(
+        RELEASES.map(is_outdated),
+        [true, true, true, true, true, true, false]
+    );
 }

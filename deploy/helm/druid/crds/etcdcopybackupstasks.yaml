@@ -4,7 +4,7 @@ kind: CustomResourceDefinition
 metadata:
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
-    druid.gardener.cloud/version: "0.6.0"
+    druid.gardener.cloud/version: "0.7.0"
     kustomize.toolkit.fluxcd.io/prune: disabled
   labels:
     druid.gardener.cloud/keep: "true"
