@@ -6,40 +6,22 @@
 
 use crate::v1alpha1::EtcdMemberStatus;
 
-/// The capabilities that a steward of this release reports. The controllers of the previous release read them.
-pub const REPORTED: [&str; 21] = [
-    "YieldToRollouts",
-    "ScaleIn",
-    "SwitchPeerTLS",
-    "Downgrade",
-    "Recover",
-    "JobsByEtcdUID",
-    "DefragmentByTask",
-    "HoldEtcd",
-    "Encrypt",
-    "ProveBackups",
-    "RetainByTime",
-    "CompareSecrets",
-    "RecordForeignVoters",
-    "ManageUsers",
-    "RestoreKeys",
-    "RenewSnapshotLeases",
-    "ReadTemplateFiles",
-    "GrantRoot",
+/// The capabilities that a steward of this release reports.
+///
+/// After a rollback of Druid, this steward runs under the controllers of the previous release until its pod is updated.
+/// So a name stays in the list for as long as those controllers look for it.
+pub const REPORTED: [&str; 4] = [
     "RestoreKeysExactly",
-    PICK_TIMELINE,
-    SELECT_KEYS,
+    "PickTimeline",
+    OF_PREVIOUS_RELEASE,
+    HOLD_UNDELETE,
 ];
 
-/// The steward honors the timeline of a restore point. Older ones ignore that field.
-pub const PICK_TIMELINE: &str = "PickTimeline";
-
-/// The steward restores a single key, and Kubernetes' objects. Older stewards would mistake such a request for a
-/// restore of all keys.
-pub const SELECT_KEYS: &str = "SelectKeys";
+/// The steward pauses Kubernetes' controllers for a restore of objects, and checks the result.
+pub const HOLD_UNDELETE: &str = "HoldUndelete";
 
 /// The last capability that the previous release has added. Older stewards don't report it.
-const OF_PREVIOUS_RELEASE: &str = SELECT_KEYS;
+const OF_PREVIOUS_RELEASE: &str = "SelectKeys";
 
 impl EtcdMemberStatus {
     /// Whether a steward that is older than the previous release has written this status. That steward may have been
@@ -62,7 +44,7 @@ mod tests {
         for (status, is_outdated) in [
             (json!({}), false),
             (json!({"raftTerm": 2}), true),
-            (json!({"capabilities": REPORTED[..17]}), true),
+            (json!({"capabilities": ["RestoreKeysExactly"]}), true),
             (json!({"capabilities": REPORTED}), false),
             (
                 json!({"capabilities": [OF_PREVIOUS_RELEASE, "OfALaterRelease"]}),

@@ -43,8 +43,7 @@ pub struct Args {
     #[arg(long, env = STORE_SECRET_ENV)]
     pub store_secret: Option<String>,
     /// The backups that a new cluster is restored from.
-    // The etcd-controller of 0.5.0 passes a file under the alias.
-    #[arg(long, alias = "restore-from-file", env = "DRUID_RESTORE_FROM", value_name = "JSON", value_parser = from_json::<Box<RestoreSourceConfig>>)]
+    #[arg(long, env = "DRUID_RESTORE_FROM", value_name = "JSON", value_parser = from_json::<Box<RestoreSourceConfig>>)]
     pub restore_from: Option<Box<RestoreSourceConfig>>,
     /// The running cluster that the members join.
     #[arg(long, env = "DRUID_EXISTING_CLUSTER", value_name = "JSON", value_parser = from_json::<BootstrapWithExistingClusterSpec>)]

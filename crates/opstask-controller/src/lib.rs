@@ -25,7 +25,7 @@ use std::{
 
 use api::{
     Namespaced,
-    capability::{PICK_TIMELINE, SELECT_KEYS},
+    capability::HOLD_UNDELETE,
     conditions::member as condition,
     labels::{self, component},
     names,
@@ -186,9 +186,7 @@ fn trim_member(member: &mut EtcdMember) {
             etcd_version: status.etcd_version,
             cluster_id: status.cluster_id,
             foreign_voters: status.foreign_voters,
-            capabilities: capabilities
-                .filter(|name| [PICK_TIMELINE, SELECT_KEYS].contains(&name.as_str()))
-                .collect(),
+            capabilities: capabilities.filter(|name| name == HOLD_UNDELETE).collect(),
             last_restoration: status.last_restoration,
             transitions: Vec::from_iter(last_election),
             snapshots: MemberSnapshots {

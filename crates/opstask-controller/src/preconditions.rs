@@ -6,9 +6,8 @@
 use std::{sync::Arc, time::Duration};
 
 use api::{
-    capability::PICK_TIMELINE,
     conditions::{STEWARD_OUTDATED, ready, task as condition},
-    v1alpha1::{Etcd, EtcdMember, IntendedRole, MembershipChange, RestorePoint, StoreSpec},
+    v1alpha1::{Etcd, EtcdMember, IntendedRole, MembershipChange, StoreSpec},
 };
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
@@ -164,22 +163,6 @@ pub(crate) fn has_supported_stewards(etcd: &Etcd) -> Result<(), TaskError> {
     }
 }
 
-/// Fails if a steward would ignore the timeline of a point, and so might read another state.
-pub(crate) fn stewards_understand(
-    members: &[Arc<EtcdMember>],
-    point: &RestorePoint,
-) -> Result<(), TaskError> {
-    if point.timeline.is_none() {
-        return Ok(());
-    }
-    stewards_have(
-        members,
-        PICK_TIMELINE,
-        "select backups by timeline, as the task requests: update the Etcd's pods to this version of Druid, or \
-         name a snapshot instead of a time or a revision",
-    )
-}
-
 /// Fails if a steward lacks a capability. `lack` completes the message "the steward can't ...".
 pub(crate) fn stewards_have(
     members: &[Arc<EtcdMember>],
@@ -211,32 +194,4 @@ pub(crate) fn unlocked(etcd: &Etcd) -> Result<(), TaskError> {
         condition::PREEMPTED,
         message,
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use api::capability::REPORTED;
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_timeline_needs_stewards_that_know_the_field() {
-        let member = |capabilities: &[&str]| {
-            let member =
-                json!({"metadata": {"name": "main-0"}, "spec": {}, "status": {"capabilities": capabilities}});
-            let mut member = serde_json::from_value(member).unwrap();
-            crate::trim_member(&mut member);
-            Arc::new(member)
-        };
-        let (new, old) = (member(&REPORTED), member(&REPORTED[..19]));
-        let picked = RestorePoint {
-            timeline: Some("a1".to_owned()),
-            ..RestorePoint::default()
-        };
-        let members = [new, old];
-        assert!(stewards_understand(&members[..1], &picked).is_ok());
-        assert!(stewards_understand(&members, &picked).is_err());
-        assert!(stewards_understand(&members, &RestorePoint::default()).is_ok());
-    }
 }

@@ -19,7 +19,7 @@ pub struct RestorePoint {
     /// The state at this time, like `2026-05-01T08:00:00Z`.
     pub time: Option<Time>,
     /// The timeline of the revision, the time or the newest state, as `druidctl backups list` shows it. Needed only if
-    /// several could be meant. Stewards before 0.6.0 ignore it.
+    /// several could be meant.
     #[schemars(length(min = 1, max = 64))]
     pub timeline: Option<String>,
 }

@@ -354,7 +354,7 @@ sections:
     meaning: The cluster has voters that aren't members of this Etcd. A task would split that cluster, or a hibernation or deletion could cost it its quorum. Or an EtcdUser would take something away from an existing etcd user.
     next: "[Complete the move](../usage/adoption.md#join-a-cluster-elsewhere). If those voters are gone or don't matter, annotate the Etcd with `druid.gardener.cloud/ignore-foreign-voters=true`."
   - reasons: [StewardOutdated]
-    meaning: A member runs a steward that is [older than the previous release](../usage/upgrades.md#older-stewards). Druid only updates the Etcd's pods, and does nothing else for it. Or a task names a `timeline`, which stewards before 0.6.0 don't support.
+    meaning: A member runs a steward that is [older than the previous release](../usage/upgrades.md#older-stewards). Druid only updates the Etcd's pods, and does nothing else for it. Or a task restores Kubernetes objects, which requires stewards of 0.7.0 or later.
     next: Remove `spec.backup.image` if it names that steward, and run `druidctl reconcile NAME`.
   - reasons: [StewardRefused]
     meaning: The steward doesn't accept the caller's certificate, or that certificate lacks the required permission.

@@ -17,7 +17,7 @@ async fn with_outdated_steward() -> Arc<Server> {
     let now = Timestamp::now();
     for ordinal in 0..3 {
         let name = format!("main-{ordinal}");
-        let capabilities = if ordinal == 2 { &REPORTED[..17] } else { &REPORTED };
+        let capabilities = if ordinal == 2 { &REPORTED[..1] } else { &REPORTED };
         let status = json!({"clusterID": "c1", "etcdVersion": "3.6.6", "capabilities": capabilities});
         server.patch::<EtcdMember>(&name, &json!({"status": status}));
         server.patch::<Lease>(&name, &json!({"spec": {"renewTime": now}}));

@@ -21,7 +21,7 @@ use std::{
 };
 
 use api::{
-    capability::SELECT_KEYS,
+    capability::HOLD_UNDELETE,
     conditions::task as condition,
     v1alpha1::{
         Etcd, EtcdOpsTask, KeyGroup, KeysPreview, RestoreKeysConfig, RestoreKeysResult, StoreProvider,
@@ -71,7 +71,7 @@ impl Handler for RestoreKeys {
                 preconditions::backups_enabled(etcd),
                 preconditions::etcd_ready(etcd),
                 own_config(context.task.spec.config.restore_keys.as_ref())
-                    .and_then(|config| stewards_understand(context, config)),
+                    .and_then(|config| stewards_can_restore(context, config)),
             ]
         })
     }
@@ -228,14 +228,14 @@ impl RestoreKeys {
     }
 }
 
-fn stewards_understand(context: &TaskContext, config: &RestoreKeysConfig) -> Result<(), TaskError> {
-    if config.prefix.is_none() {
-        let lack = "restore a single key or objects: update the Etcd's pods to this version of Druid, and create \
-             the task again";
-        preconditions::stewards_have(&context.members, SELECT_KEYS, lack)?;
+/// Fails if a steward would restore objects while Kubernetes' controllers act on them.
+fn stewards_can_restore(context: &TaskContext, config: &RestoreKeysConfig) -> Result<(), TaskError> {
+    if config.objects.is_none() {
+        return Ok(());
     }
-    let mut point = config.at.iter();
-    point.try_for_each(|point| preconditions::stewards_understand(&context.members, point))
+    let lack = "pause Kubernetes' controllers for a restore of objects: update the Etcd's pods to this version of \
+         Druid, and create the task again";
+    preconditions::stewards_have(&context.members, HOLD_UNDELETE, lack)
 }
 
 /// The steward to ask: at first the backup owner, and after each failure the next one, because the owner may be the
@@ -346,9 +346,33 @@ fn summary(result: &RestoreKeysResult, config: &RestoreKeysConfig) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use api::{capability::REPORTED, conditions::STEWARD_OUTDATED};
+    use serde_json::{Value, from_value, json};
 
     use super::*;
+
+    #[test]
+    fn only_objects_need_stewards_that_pause_the_controllers() {
+        let refusal = |config: Value, stewards: &[&[&str]]| {
+            let task = from_value(json!({"metadata": {}, "spec": {"config": {}}})).unwrap();
+            let mut context = TaskContext::without_etcd(task);
+            for capabilities in stewards {
+                let member =
+                    json!({"metadata": {"name": "main-0"}, "status": {"capabilities": capabilities}});
+                let mut member = from_value(member).unwrap();
+                crate::trim_member(&mut member);
+                context.members.push(Arc::new(member));
+            }
+            let checked = stewards_can_restore(&context, &from_value(config).unwrap());
+            checked.err().map(|error| error.reason)
+        };
+        let (new, old) = (&REPORTED[..], &["PickTimeline", "SelectKeys"][..]);
+        let objects = json!({"objects": {"namespace": "shop"}});
+        assert_eq!(refusal(objects.clone(), &[new, new]), None);
+        assert_eq!(refusal(objects, &[new, old]).unwrap(), STEWARD_OUTDATED);
+        assert_eq!(refusal(json!({"key": "/a"}), &[old]), None);
+        assert_eq!(refusal(json!({"prefix": "/"}), &[old]), None);
+    }
 
     #[test]
     fn the_summary_counts_what_is_left_alone() {

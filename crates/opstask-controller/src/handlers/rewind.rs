@@ -86,8 +86,6 @@ impl Handler for Rewind {
                         preconditions::condition_true(etcd, all_members_ready::TYPE, NOT_ALL_MEMBERS_READY)
                     }),
                 config(&context.task).and_then(|config| plan::check_past(&config.to, clock::now())),
-                config(&context.task)
-                    .and_then(|config| preconditions::stewards_understand(&context.members, &config.to)),
                 preconditions::has_only_own_members(context, etcd),
             ]
         })

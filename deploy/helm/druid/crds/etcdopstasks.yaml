@@ -617,8 +617,7 @@ spec:
                           timeline:
                             description: >-
                               The timeline of the revision, the time or the newest state, as `druidctl
-                              backups list` shows it. Needed only if several could be meant. Stewards before 0.6.0
-                              ignore it.
+                              backups list` shows it. Needed only if several could be meant.
                             maxLength: 64
                             minLength: 1
                             type: string
@@ -802,8 +801,7 @@ spec:
                           timeline:
                             description: >-
                               The timeline of the revision, the time or the newest state, as `druidctl
-                              backups list` shows it. Needed only if several could be meant. Stewards before 0.6.0
-                              ignore it.
+                              backups list` shows it. Needed only if several could be meant.
                             maxLength: 64
                             minLength: 1
                             type: string
