@@ -12,6 +12,7 @@ mod fleet;
 mod formed_cluster;
 mod founders;
 mod gardener;
+mod generated_secrets;
 mod hibernation;
 mod isolation;
 mod lost_volumes;

@@ -12,6 +12,8 @@
 //! An object without a controller is only adopted for an owner that the API server still has, and isn't deleting. The
 //! cache may not show yet that an object has lost its controller, so the update of a child has an optimistic lock.
 //!
+//! Secrets are written with [`Applier::apply_secret`], which replaces only the data that the caller has read.
+//!
 //! # Example
 //!
 //! A ConfigMap has content A at resource version 7. An edit of the Etcd has B applied, which makes version 8, and is
@@ -20,6 +22,7 @@
 
 mod comparison;
 mod recent_writes;
+mod secrets;
 
 use std::{fmt::Debug, sync::Arc};
 
@@ -67,6 +70,11 @@ pub enum ApplyError {
     /// The reconcile has begun with a stale owner.
     #[error("{kind} {name} isn't adopted, because its owner has been deleted")]
     OwnerDeleted { kind: String, name: String },
+    /// The Secret of this name isn't the one that the wanted data was derived from.
+    #[error(
+        "Secret {0} was created or changed after Druid had read it, so Druid leaves it unchanged and reads it again"
+    )]
+    SecretChanged(String),
 }
 
 impl ApplyError {
@@ -81,7 +89,13 @@ impl ApplyError {
 
     /// Whether the object has changed since it was read, or was created meanwhile.
     pub fn is_conflict(&self) -> bool {
-        matches!(self, Self::Request { source, .. } if matches!(&**source, kube::Error::Api(status) if status.code == 409))
+        match self {
+            Self::Request { source, .. } => {
+                matches!(&**source, kube::Error::Api(status) if status.code == 409)
+            }
+            Self::SecretChanged(_) => true,
+            Self::Encode { .. } | Self::OwnerDeleted { .. } => false,
+        }
     }
 
     fn request<K: Applicable>(object: &K, source: kube::Error) -> Self {
@@ -96,7 +110,7 @@ impl ApplyError {
     pub fn is_rejection(&self) -> bool {
         match self {
             Self::Encode { .. } => true,
-            Self::OwnerDeleted { .. } => false,
+            Self::OwnerDeleted { .. } | Self::SecretChanged(_) => false,
             Self::Request { source, .. } => {
                 matches!(source.as_ref(), kube::Error::Api(status) if matches!(status.code, 400 | 403 | 422))
             }
@@ -178,20 +192,12 @@ impl Applier {
         }
     }
 
-    /// Applies an object that a read has just found absent, and returns it as it is stored.
-    pub async fn apply_absent<K: Applicable>(&self, wanted: &K) -> Result<K, ApplyError> {
-        let patch = applied_state(wanted)?;
-        self.patch(wanted, &patch).await
-    }
-
     /// Creates or updates the object unless `live`, the cached object, already contains what is wanted.
     /// Fields of other managers stay, unless they are wanted here: the apply is forced.
     pub async fn apply<K: Applicable>(&self, wanted: &K, live: Option<&K>) -> Result<Change, ApplyError> {
         let patch = applied_state(wanted)?;
-        // A stale cache may match what is wanted although the stored object doesn't, as after a reverted edit.
         if let Some(live) = live
-            && !self.has_replaced(live)
-            && contains(&encode(live)?, &patch)
+            && self.is_up_to_date(live, &patch)?
         {
             return Ok(Change::None);
         }
@@ -199,14 +205,12 @@ impl Applier {
             Some(live) if controller_of(wanted).is_some() => self.update_child(wanted, patch, live).await?,
             _ => self.patch(wanted, &patch).await?,
         };
-        let version = stored.resource_version();
-        Ok(match live {
-            None => Change::Created,
-            // A mutating webhook, such as Gardener's for high availability, can make the stored object differ
-            // permanently from the wanted one. Only a new resource version shows that the apply has changed anything.
-            Some(live) if version.is_some() && live.resource_version() == version => Change::None,
-            Some(_) => Change::Updated,
-        })
+        Ok(live.map_or(Change::Created, |live| change_between(live, &stored)))
+    }
+
+    fn is_up_to_date<K: Applicable>(&self, live: &K, patch: &Value) -> Result<bool, ApplyError> {
+        // A stale cache may match what is wanted although the stored object doesn't, as after a reverted edit.
+        Ok(!self.has_replaced(live) && contains(&encode(live)?, patch))
     }
 
     /// Applies `patch` only to a version of the object that has a controller, or may be adopted.
@@ -220,13 +224,7 @@ impl Applier {
         let mut seen = cached.meta().clone().into_response_partial::<K>();
         let mut retries = 0;
         loop {
-            if controller_of(&seen).is_none() {
-                self.check_adoption(wanted).await?;
-            }
-            if let Some(version) = seen.resource_version() {
-                patch["metadata"]["resourceVersion"] = Value::from(version);
-            }
-            match self.patch(wanted, &patch).await {
+            match self.patch_version(wanted, &mut patch, &seen).await {
                 Err(error) if error.is_conflict() && retries < CONFLICT_RETRIES => retries += 1,
                 result => return result,
             }
@@ -236,6 +234,22 @@ impl Applier {
                 .map_err(|source| ApplyError::request(wanted, source))?
                 .unwrap_or(seen);
         }
+    }
+
+    /// Applies `patch` if the object still has the version of `seen`, or is gone.
+    async fn patch_version<K: Applicable>(
+        &self,
+        wanted: &K,
+        patch: &mut Value,
+        seen: &impl Resource,
+    ) -> Result<K, ApplyError> {
+        if controller_of(wanted).is_some() && controller_of(seen).is_none() {
+            self.check_adoption(wanted).await?;
+        }
+        if let Some(version) = seen.resource_version() {
+            patch["metadata"]["resourceVersion"] = Value::from(version);
+        }
+        self.patch(wanted, patch).await
     }
 
     /// Reads the controller of `wanted` from the API server, and fails if it is deleted.
@@ -329,6 +343,17 @@ impl<K> Applicable for K where
         + Clone
         + Debug
 {
+}
+
+/// A mutating webhook, such as Gardener's for high availability, can make the stored object differ permanently from the
+/// wanted one. Only a new resource version shows that an apply has changed anything.
+fn change_between<K: Applicable>(live: &K, stored: &K) -> Change {
+    let version = stored.resource_version();
+    if version.is_some() && live.resource_version() == version {
+        Change::None
+    } else {
+        Change::Updated
+    }
 }
 
 fn encode<K: Applicable>(object: &K) -> Result<Value, ApplyError> {

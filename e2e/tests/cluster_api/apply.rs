@@ -1,10 +1,10 @@
 //! Server-side apply on a real API server.
 
 use e2e::namespace::WAIT_TIMEOUT;
-use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Secret, Service};
 use kube::{
     Api, Client, Resource as _, ResourceExt as _,
-    api::{DeleteParams, PostParams},
+    api::{DeleteParams, Patch, PatchParams, PostParams},
     runtime::wait::await_condition,
 };
 use operator::apply::{Applier, ApplyError, Change};
@@ -64,6 +64,55 @@ async fn creates_only_what_does_not_exist() -> anyhow::Result<()> {
     let service: Service = serde_json::from_value(service)?;
     assert!(applier.create(&service).await?);
     assert!(!applier.create(&service).await?);
+    delete_namespace(client, &namespace).await
+}
+
+#[tokio::test]
+#[ignore = "needs the API server of the dev cluster"]
+async fn a_secret_loses_only_the_data_that_was_read() -> anyhow::Result<()> {
+    let (client, namespace) = new_namespace().await?;
+    let api = Api::<Secret>::namespaced(client.clone(), &namespace);
+    let applier = Applier::new(client.clone(), "tests");
+    let secret = |data: Value| {
+        serde_json::from_value::<Secret>(
+            json!({"metadata": {"name": "a", "namespace": namespace}, "data": data}),
+        )
+    };
+    let edit = async |patch: Value| {
+        api.patch("a", &PatchParams::default(), &Patch::Merge(patch))
+            .await
+    };
+    let (first, second) = (
+        secret(json!({"a": "MQ==", "b": "MQ=="}))?,
+        secret(json!({"a": "Mg=="}))?,
+    );
+
+    assert_eq!(applier.apply_secret(&first, None).await?, Change::Created);
+    let refused = applier.apply_secret(&second, None).await;
+    assert!(
+        matches!(refused, Err(ApplyError::SecretChanged(_))),
+        "{refused:?}"
+    );
+    let read = api.get("a").await?;
+    assert_eq!(read.data, first.data);
+
+    // Other metadata is no obstacle, and the key `b` belongs to the manager that has created it.
+    edit(json!({"metadata": {"labels": {"a": "b"}}})).await?;
+    assert_eq!(applier.apply_secret(&second, Some(&read)).await?, Change::Updated);
+    let read = api.get("a").await?;
+    assert_eq!(read.data, second.data);
+
+    let edited = edit(json!({"data": {"a": "Mw=="}})).await?;
+    let refused = applier.apply_secret(&first, Some(&read)).await;
+    assert!(
+        matches!(refused, Err(ApplyError::SecretChanged(_))),
+        "{refused:?}"
+    );
+    assert_eq!(api.get("a").await?.data, edited.data);
+
+    api.delete("a", &DeleteParams::default()).await?;
+    applier.apply_secret(&first, Some(&edited)).await?;
+    assert_eq!(api.get("a").await?.data, first.data);
     delete_namespace(client, &namespace).await
 }
 

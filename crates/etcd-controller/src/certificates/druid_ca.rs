@@ -35,6 +35,8 @@ use crate::{
 const FIELD_MANAGER: &str = "etcd-controller";
 /// Certificates that were current are checked again after this time: no watch reports changes of Secrets.
 const RECHECK_AFTER: Duration = Duration::from_hours(1);
+/// How often the Secret of a controller is read again after somebody else has written it.
+const RACE_RETRIES: usize = 3;
 
 /// Applies certificates that the CA of this installation signs.
 #[derive(Clone)]
@@ -106,7 +108,17 @@ impl DruidCa {
     /// Applies the client certificates of the controllers.
     async fn apply_for_controllers(&self, cas: &CaSet) -> Result<(), CertificateError> {
         for controller in names::STEWARD_CALLERS {
-            let name = names::controller_client_secret(controller);
+            self.apply_for_controller(cas, controller).await?;
+        }
+        Ok(())
+    }
+
+    /// Other etcd-controllers of the installation write the same Secret. If one of them is faster, its certificate is
+    /// kept.
+    async fn apply_for_controller(&self, cas: &CaSet, controller: &str) -> Result<(), CertificateError> {
+        let name = names::controller_client_secret(controller);
+        let mut retries = 0;
+        loop {
             let existing = self.read(&self.namespace, &name).await?;
             let certified = cas.current_or_new(
                 existing.as_ref().and_then(certified_key),
@@ -115,9 +127,11 @@ impl DruidCa {
             )?;
             let data = secrets::tls_data(&cas.trusted(), &certified);
             let secret = secret_of_controllers(&self.namespace, &name, data);
-            self.applier.apply(&secret, existing.as_ref()).await?;
+            match self.applier.apply_secret(&secret, existing.as_ref()).await {
+                Err(error) if error.is_conflict() && retries < RACE_RETRIES => retries += 1,
+                result => return Ok(result.map(drop)?),
+            }
         }
-        Ok(())
     }
 
     /// Applies the certificates of an Etcd's stewards and users.
@@ -228,7 +242,7 @@ impl DruidCa {
         secret: &Secret,
         existing: Option<&Secret>,
     ) -> Result<(), CertificateError> {
-        let change = self.applier.apply(secret, existing).await?;
+        let change = self.applier.apply_secret(secret, existing).await?;
         if secret.name_any() == names::steward_tls_secret(&etcd.name_any()) {
             refresh_mounts(&self.client, etcd, .., change).await;
         }

@@ -60,8 +60,8 @@ pub(crate) async fn apply_child<K: Child>(
     Ok((kind_and_name(wanted), change))
 }
 
-/// Applies a Secret. A Secret of an earlier Etcd of this name isn't deleted first, because all its content is
-/// replaced.
+/// Applies a Secret, unless it was created or has got other data since `existing` was read. A Secret of an earlier Etcd
+/// of this name isn't deleted first, because all its content is replaced.
 pub(crate) async fn apply_secret(
     context: &Context,
     wanted: &Secret,
@@ -70,7 +70,7 @@ pub(crate) async fn apply_secret(
     if let Some(existing) = existing {
         ownership(existing, wanted)?;
     }
-    Ok(context.applier.apply(wanted, existing).await?)
+    Ok(context.applier.apply_secret(wanted, existing).await?)
 }
 
 /// Refuses a StatefulSet that neither Druid nor etcd-druid has created. To be called before anything is written:

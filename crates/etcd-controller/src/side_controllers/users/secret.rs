@@ -206,12 +206,7 @@ impl<'a> Secrets<'a> {
         }
         add(&mut data, own);
         secret.data = Some(data);
-        if let Some(existing) = existing {
-            apply_secret(self.context, &secret, Some(&existing)).await?;
-        } else {
-            let created = self.context.applier.apply_absent(&secret).await;
-            created.map_err(ChildError::from)?;
-        }
+        apply_secret(self.context, &secret, existing.as_ref()).await?;
         Ok(())
     }
 }
