@@ -8,7 +8,8 @@ use kube::{Resource, ResourceExt as _, runtime::reflector::ObjectRef};
 use operator::reconcile::Guarded;
 use parking_lot::Mutex;
 use steward_client::{StewardApi, StewardError};
-use tokio::{sync::mpsc, task::AbortHandle};
+use steward_proto::v1::Operation;
+use tokio::{sync::mpsc, task::AbortHandle, time::Instant};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tracing::debug;
 
@@ -89,39 +90,49 @@ impl OperationWatcher {
 
 /// Follows an operation until it ends or the watch breaks, and then triggers a reconcile of the task.
 async fn watch(stewards: Arc<dyn StewardApi>, trigger: Trigger, task: TaskRef, operation: OperationRef) {
-    if let Err(error) = trigger_on_progress(&*stewards, &trigger, &task, &operation).await {
+    let followed = async {
+        let states = stewards.watch(&operation.steward, &operation.id).await?;
+        trigger_on_progress(states, &trigger, &task).await
+    };
+    if let Err(error) = followed.await {
         debug!(%task, %error, "the watch of an operation broke");
         tokio::time::sleep(MIN_TRIGGER_INTERVAL).await;
     }
     trigger.reconcile(task);
 }
 
-/// Triggers a reconcile at each change of the operation, until the operation or the stream ends.
+/// Triggers reconciles for an operation's progress, at most one in [`MIN_TRIGGER_INTERVAL`]. Keeps reading during that
+/// pause, and so returns as soon as the operation or the stream ends.
 async fn trigger_on_progress(
-    stewards: &dyn StewardApi,
+    mut states: impl Stream<Item = Result<Operation, StewardError>> + Unpin,
     trigger: &Trigger,
     task: &TaskRef,
-    operation: &OperationRef,
 ) -> Result<(), StewardError> {
-    let mut states = stewards.watch(&operation.steward, &operation.id).await?;
-    // The reconcile that started the watch knows the first state.
-    let mut is_first = true;
-    while let Some(state) = states.next().await {
-        if state?.end_time.is_some() {
-            break;
-        }
-        if !std::mem::take(&mut is_first) {
-            trigger.reconcile(task.clone());
-            tokio::time::sleep(MIN_TRIGGER_INTERVAL).await;
+    let (mut is_first, mut has_progress) = (true, false);
+    let mut end_of_pause = Instant::now();
+    loop {
+        tokio::select! {
+            // States that have arrived already come first, because one reconcile covers them all.
+            biased;
+            state = states.next() => {
+                if state.transpose()?.is_none_or(|state| state.end_time.is_some()) {
+                    return Ok(());
+                }
+                // The reconcile that started the watch knows the first state.
+                has_progress = !std::mem::take(&mut is_first);
+            }
+            () = tokio::time::sleep_until(end_of_pause), if has_progress => {
+                trigger.reconcile(task.clone());
+                has_progress = false;
+                end_of_pause = Instant::now() + MIN_TRIGGER_INTERVAL;
+            }
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use steward_client::Target;
-    use steward_proto::v1::Operation;
     use testkit::fake_stewards::{FakeStewards, Response};
     use tonic::Code;
 
@@ -158,7 +169,44 @@ mod tests {
     async fn an_operation_that_is_done_triggers_a_reconcile() {
         assert_eq!(reconciles(&[state(true)]).await, 1);
         assert_eq!(reconciles(&[state(false), state(true)]).await, 1);
-        assert_eq!(reconciles(&[state(false), state(false), state(true)]).await, 2);
+        assert_eq!(reconciles(&[state(false), state(false), state(true)]).await, 1);
+    }
+
+    /// When reconciles for progress are triggered, and when the end is noticed, for an operation that reports at
+    /// `reports` and ends at `end`. All are milliseconds since the start.
+    async fn timing(reports: &[u64], end: u64) -> (Vec<u128>, u128) {
+        let start = Instant::now();
+        let states = futures::stream::iter(reports.iter().copied().chain([end])).then(|at| async move {
+            tokio::time::sleep_until(start + Duration::from_millis(at)).await;
+            Ok(Operation {
+                end_time: (at == end).then(prost_types::Timestamp::default),
+                ..Operation::default()
+            })
+        });
+        let (trigger, triggered) = Trigger::new();
+        let ended = async move {
+            let task = ObjectRef::new("t").within("ns");
+            trigger_on_progress(Box::pin(states), &trigger, &task)
+                .await
+                .unwrap();
+            start.elapsed().as_millis()
+        };
+        let times = triggered.map(|_| start.elapsed().as_millis()).collect();
+        tokio::join!(times, ended)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_end_is_noticed_during_the_pause_after_progress() {
+        assert_eq!(timing(&[0, 100, 200, 300], 400).await, (vec![100], 400));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn progress_during_a_pause_triggers_one_reconcile_after_it() {
+        let reports = [0, 100, 200, 300, 2200, 9000];
+        assert_eq!(
+            timing(&reports, 20_000).await,
+            (vec![100, 2100, 4100, 9000], 20_000)
+        );
     }
 
     #[tokio::test(start_paused = true)]
