@@ -60,8 +60,9 @@ start_control_plane() { # as the kubelets would, from the manifests
     --service-account-issuer https://kubernetes.default.svc --service-cluster-ip-range 10.96.0.0/16 \
     --service-account-key-file pki/server.key --service-account-signing-key-file pki/server.key &>>apiserver.log &
   retry 120 kubectl get --raw /readyz
-  kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 \
+  "${CONTROLLER_MANAGER[@]}" --kubeconfig "$KUBECONFIG" --secure-port 0 \
     --service-account-private-key-file pki/server.key --root-ca-file pki/ca.crt &>>controller-manager.log &
+  controller_manager=$!
 }
 
 objects() { kubectl get -n shop namespace/shop -o json | jq -r .metadata.uid && kubectl get -n shop all,cm,secret,sa -o json | jq -r '.items[].metadata.uid' | sort; }
@@ -73,7 +74,7 @@ has_pods() { [[ $(kubectl get pods -n shop -o name | wc -l) == 3 ]]; }
 stop_processes() { pkill -KILL -x "$1"; while pgrep -x "$1" >/dev/null; do sleep 0.1; done; } # only those of this PID namespace
 
 kubeadm() {
-  local n before log version store time
+  local n before log version store time controller_manager
   for n in 1 2 3; do ip address add 10.0.0.$n/32 dev lo; done
   etcd_certificates pki && certificate pki admin /O=system:masters/CN=admin
   mkdir etc && mount -t overlay overlay -o "lowerdir=/etc,upperdir=$PWD/etc,workdir=$(mktemp -d -p "$PWD")" /etc && mkdir -p /etc/kubernetes
@@ -112,7 +113,8 @@ kubeadm() {
   version=$(latest_version)
   on_node 1 "$store; time=$time members=$MEMBERS; $(block --all-members)"
   for n in 1 2 3; do cp -a restored/cp$n cp$n/var/lib/etcd/new && on_node $n "$(block 'mkdir /etc/kubernetes/stopped')"; done
-  for n in kube-controller kube-apiserver etcd; do stop_processes $n; done
+  kill "$controller_manager"
+  for n in kube-apiserver etcd; do stop_processes $n; done
   for n in 1 2 3; do on_node $n "$(block 'mv -T')"; done
   start_control_plane
 

@@ -4,6 +4,8 @@ use std::{
     fs::{self, File},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    sync::mpsc::{self, RecvTimeoutError},
+    thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
 
@@ -43,6 +45,7 @@ pub struct ApiServer {
     authority: String,
     has_rbac: bool,
     processes: Vec<Child>,
+    elected_controllers: Option<Supervisor>,
     folder: TempDir,
 }
 
@@ -75,11 +78,13 @@ impl ApiServer {
             authority: authority.certificate.clone(),
             has_rbac,
             processes: Vec::new(),
+            elected_controllers: None,
             folder: tempfile::Builder::new().prefix("druid-api-server-").tempdir()?,
         };
         let (server, tokens) = (authority.server()?, KeyPair::generate()?);
         let users = [ADMIN].iter().chain(audited_users);
         for (name, text) in [
+            ("ca.crt", authority.certificate.clone()),
             ("tls.crt", server.certificate),
             ("tls.key", server.key),
             ("tokens.pub", tokens.public_key_pem()),
@@ -157,18 +162,46 @@ impl ApiServer {
     /// Starts controllers of Kubernetes, by their names in `kube-controller-manager --controllers`. Install CRDs before:
     /// the garbage collector takes half a minute to find new ones.
     pub fn start_controllers(&mut self, names: &[&str]) -> anyhow::Result<()> {
+        let mut command = self.controller_manager()?;
+        command
+            .arg(format!("--controllers={}", names.join(",")))
+            .arg("--leader-elect=false");
+        self.processes.push(spawn(&mut command)?);
+        Ok(())
+    }
+
+    /// Starts all controllers as in a real cluster: they sign tokens and publish the root CA, and their process holds a
+    /// Lease, exits when it loses that, and is started again. The Lease lasts only 5 s, to keep a pause short.
+    pub fn start_elected_controllers(&mut self) -> anyhow::Result<()> {
+        self.stop_elected_controllers();
+        let mut command = self.controller_manager()?;
+        command
+            .arg("--service-account-private-key-file")
+            .arg(self.folder.path().join("tokens.key"))
+            .arg("--root-ca-file")
+            .arg(self.folder.path().join("ca.crt"))
+            // A process that has lost the Lease runs for the sum of the last two, which must be less than the first.
+            .arg("--leader-elect-lease-duration=5s")
+            .arg("--leader-elect-renew-deadline=4s")
+            .arg("--leader-elect-retry-period=500ms");
+        self.elected_controllers = Some(Supervisor::start(command)?);
+        Ok(())
+    }
+
+    /// Kills them, so their Lease stays and is no longer renewed.
+    pub fn stop_elected_controllers(&mut self) {
+        self.elected_controllers = None;
+    }
+
+    fn controller_manager(&self) -> anyhow::Result<Command> {
         let arguments = [
             format!("--kubeconfig={}", self.admin_kubeconfig()?.display()),
-            format!("--controllers={}", names.join(",")),
             format!("--use-service-account-credentials={}", self.has_rbac),
-            "--leader-elect=false".to_owned(),
             "--secure-port=0".to_owned(),
             "--kube-api-qps=1000".to_owned(),
             "--kube-api-burst=1000".to_owned(),
         ];
-        let process = self.process("kube-controller-manager", &arguments)?;
-        self.processes.push(process);
-        Ok(())
+        self.command("kube-controller-manager", &arguments)
     }
 
     pub fn start_scheduler(&mut self) -> anyhow::Result<()> {
@@ -197,7 +230,10 @@ impl ApiServer {
     }
 
     fn process(&self, program: &str, arguments: &[String]) -> anyhow::Result<Child> {
-        let path = tool(program)?;
+        spawn(&mut self.command(program, arguments)?)
+    }
+
+    fn command(&self, program: &str, arguments: &[String]) -> anyhow::Result<Command> {
         let log = self.folder.path().join(program.replace('/', "-") + ".log");
         let log = File::create(log)?;
         // These soft limits let a benchmark with thousands of Etcds fit into 24 GB.
@@ -206,16 +242,16 @@ impl ApiServer {
         } else {
             "2GiB"
         };
-        Command::new(&path)
+        let mut command = Command::new(tool(program)?);
+        command
             .args(arguments)
             // As in the dev cluster: more memory, and less time for Go's garbage collection.
             .env("GOGC", "400")
             .env("GOMEMLIMIT", memory_limit)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .with_context(|| format!("{}: e2e/cluster/build.sh builds it", path.display()))
+            .stderr(log);
+        Ok(command)
     }
 
     async fn wait_until_ready(&mut self) -> anyhow::Result<()> {
@@ -273,12 +309,62 @@ impl ApiServer {
 
 impl Drop for ApiServer {
     fn drop(&mut self) {
+        self.stop_elected_controllers();
         // On `SIGTERM` it would wait for its etcd.
-        for process in &mut self.processes {
-            let _ = process.kill();
-            let _ = process.wait();
+        self.processes.iter_mut().for_each(kill);
+    }
+}
+
+/// Starts a program again whenever it exits, as a kubelet does with a static pod. A drop kills it.
+#[derive(Debug)]
+struct Supervisor {
+    stop: mpsc::Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Supervisor {
+    fn start(mut command: Command) -> anyhow::Result<Self> {
+        let mut process = spawn(&mut command)?;
+        let (stop, stopped) = mpsc::channel();
+        let thread = thread::spawn(move || {
+            while stopped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                if let Ok(Some(_)) = process.try_wait()
+                    && let Ok(next) = command.spawn()
+                {
+                    process = next;
+                }
+            }
+            kill(&mut process);
+        });
+        Ok(Self {
+            stop,
+            thread: Some(thread),
+        })
+    }
+}
+
+impl Drop for Supervisor {
+    fn drop(&mut self) {
+        let _ = self.stop.send(());
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
         }
     }
+}
+
+fn spawn(command: &mut Command) -> anyhow::Result<Child> {
+    let process = command.spawn();
+    process.with_context(|| {
+        format!(
+            "{}: e2e/cluster/build.sh builds it",
+            command.get_program().display()
+        )
+    })
+}
+
+fn kill(process: &mut Child) {
+    let _ = process.kill();
+    let _ = process.wait();
 }
 
 fn audit_policy(users: &[&str]) -> Value {
