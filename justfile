@@ -23,7 +23,7 @@ test_stages := "lint unit charts changes loopback api-servers stores cluster"
 long_stages := "oldest-kubernetes power test-slow other-stores shakers drains long:1/3 long:2/3 long:3/3 disruptive upgrades standalone helm ipv6 newest-kubernetes"
 
 # The test programs that other recipes run. `unit` runs all the rest, so a new program runs unless it is added here.
-not_unit := "api_server|changes|cli|cluster|cluster_api|cluster_shaker|disruptive|drills|engine|long|power|robustness|shaker|steward|stores|upgrades"
+not_unit := "api_server|changes|cli|cluster|cluster_api|cluster_shaker|disruptive|drills|engine|long|power|robustness|shaker|steward|stores|twin|upgrades"
 
 # The tests that `test` leaves to `test-slow`, so that CI ends well within its time limit.
 export SLOW_TESTS := """
@@ -119,11 +119,11 @@ loopback: build
     e2e/crowded.sh {{ nextest }} --test engine --test cli --test steward --test shaker --test cluster_shaker \
       -E "not ($SLOW_TESTS)" -- --skip process::drains::
 
-# The controllers, the charts and the CRDs, with real API servers
-[group("stages of test"), metadata("bin/*", "deploy/helm", "examples")]
+# The controllers, the charts, the CRDs and the undelete, with real API servers
+[group("stages of test"), metadata("bin/*", "deploy/helm", "examples", "e2e/tests/twin/chart")]
 api-servers: build up
     {{ tools }} helm helm3 helm4
-    e2e/crowded.sh {{ scenarios }} --test api_server --test cluster_api -E "not ($SLOW_TESTS)"
+    e2e/crowded.sh {{ scenarios }} --test api_server --test cluster_api --test twin -E "not ($SLOW_TESTS)"
 
 # Servers of S3, Google Cloud Storage, Azure Blob Storage and Swift
 [group("stages of test"), metadata("bin/etcd-steward", "bin/etcd-launcher", "crates/etcd-storage/tests/fixtures", "crates/snapstore/tests")]
@@ -248,6 +248,12 @@ shake-cluster runs="30" seed=`date +%s` parallel="4": install
 robustness runs="6" seed="1" parallel="3": install
     {{ tools }} robustness
     ROBUSTNESS_RUNS={{ runs }} ROBUSTNESS_SEED={{ seed }} ROBUSTNESS_PARALLEL={{ parallel }} {{ unlimited }} --test robustness
+
+# Undelete an application after a random accident, and compare it with its twin. `twin 1 17` repeats seed 17
+[group("by hand")]
+twin lives="28" seed=`date +%s` parallel="3": build
+    {{ tools }} kubernetes kubectl helm
+    TWIN_LIVES={{ lives }} TWIN_SEED={{ seed }} TWIN_PARALLEL={{ parallel }} e2e/crowded.sh {{ unlimited }} --test twin
 
 # Test the random tests: they have to fail with each Druid that lacks a safeguard. The kinds are steward, cluster and model
 [group("by hand")]

@@ -40,7 +40,7 @@ inputs() { # inputs RECIPE [ARGUMENT]: one line for each, which ends with its na
   local declared input patterns=()
   declared=$(declared_inputs "$1") || return
   rustc --version
-  env | sed -nE 's/^((DRUID|MODEL|SHAKE|ROBUSTNESS|CUT)_\w+)=(.*)/\3 \1/p' | sort
+  env | sed -nE 's/^((DRUID|MODEL|SHAKE|ROBUSTNESS|CUT|TWIN)_\w+)=(.*)/\3 \1/p' | sort
   {
     while read -r input; do
       if [[ $input == bin/* ]]; then programs "${input#bin/}" || exit; else patterns+=("$input"); fi
