@@ -141,6 +141,7 @@ manifest() {
   kubectl -n kube-system rollout status daemonset/etcd-steward --timeout 2m
   etcdctl --endpoints https://127.0.0.1:$port --cacert pki/ca.crt --cert pki/healthcheck-client.crt --key pki/healthcheck-client.key put /a b
   retry 90 etcd-steward keys get /a --store-provider Local --store-container "$PWD/backups"
+  [[ $(kubectl -n kube-system exec daemonset/etcd-steward -- /etcd-steward keys get /a) == b ]] || die "kubectl exec needs flags"
   kubectl -n kube-system logs -l app.kubernetes.io/name=etcd-steward
 }
 

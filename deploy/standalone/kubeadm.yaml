@@ -25,18 +25,17 @@ spec:
         # If you have pushed the image yourself, or mirrored it, name it here, and let it be pulled.
         image: druid/etcd-steward:VERSION
         imagePullPolicy: Never
-        args:
-        - snapshot
-        - --endpoints=https://127.0.0.1:2379 # with IPv6: https://[::1]:2379
-        - --cacert=/pki/ca.crt
-        - --cert=/pki/client.crt
-        - --key=/pki/client.key
-        - --listen-health=0.0.0.0:2382
-        # For a bucket, change these flags, and create the Secret etcd-steward with the files s3.json and key.txt. Add
-        # --encryption-keys=/store/key.txt, and remove the volume `backups`.
-        - --store-provider=Local
-        - --store-container=/backups
+        args: [snapshot, "--listen-health=0.0.0.0:2382"]
+        # Variables and not flags, so that the commands that you run with `kubectl exec` have them too.
         env:
+        - {name: ETCDCTL_ENDPOINTS, value: "https://127.0.0.1:2379"} # with IPv6: https://[::1]:2379
+        - {name: ETCDCTL_CACERT, value: /pki/ca.crt}
+        - {name: ETCDCTL_CERT, value: /pki/client.crt}
+        - {name: ETCDCTL_KEY, value: /pki/client.key}
+        # For a bucket, change these two variables, and create the Secret etcd-steward with the files s3.json and key.txt.
+        # Set SNAPSHOT_ENCRYPTION_KEYS to /store/key.txt, and remove the volume `backups`.
+        - {name: STORAGE_PROVIDER, value: Local}
+        - {name: STORAGE_CONTAINER, value: /backups}
         - {name: AWS_APPLICATION_CREDENTIALS_JSON, value: /store/s3.json}
         ports:
         - {name: metrics, containerPort: 2382}
