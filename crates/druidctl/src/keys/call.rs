@@ -18,8 +18,8 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct SpanArgs {
-    /// Only changes after a revision, a snapshot, or a time like "10m ago".
-    #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
+    /// Only changes after a revision, a snapshot, or a time like "10m ago", or within a duration like 1h.
+    #[arg(long, value_name = "POINT", value_parser = time_flags::since)]
     since: Option<Point>,
     /// Only changes up to a revision, a snapshot or a time.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]

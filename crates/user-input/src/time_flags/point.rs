@@ -4,7 +4,10 @@ use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::time::{InvalidTime, time};
+use super::{
+    duration::duration,
+    time::{InvalidTime, time},
+};
 
 const REVISION_MARK: &str = "rev:";
 /// What the names of full and delta snapshots begin with.
@@ -54,6 +57,14 @@ pub fn point(text: &str) -> Result<Point, InvalidPoint> {
     }
 }
 
+/// Reads a [`point`], or a duration before now, as the flag `--since` of kubectl does.
+pub fn since(text: &str) -> Result<Point, InvalidPoint> {
+    match point(text) {
+        Err(InvalidPoint::Malformed) if duration(text).is_ok() => point(&format!("{text} ago")),
+        read => read,
+    }
+}
+
 fn is_plausible_time(seconds: i64) -> bool {
     Timestamp::from_second(seconds)
         .is_ok_and(|time| time.duration_until(Timestamp::now()).abs() < PLAUSIBLE_AGE)
@@ -92,6 +103,18 @@ mod tests {
             assert_eq!(point(&text).as_ref(), Ok(&expected));
             assert_eq!(point(&expected.to_string()), Ok(expected));
         }
+    }
+
+    #[test]
+    fn since_also_takes_a_duration() {
+        let Ok(Point::Time(time)) = since("1h") else {
+            panic!("no time");
+        };
+        assert_eq!(Timestamp::now().duration_since(time).as_mins(), 60);
+        assert_eq!(
+            [since("60"), since("soon")],
+            [Ok(Point::Revision(60)), Err(InvalidPoint::Malformed)]
+        );
     }
 
     #[test]
