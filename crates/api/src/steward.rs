@@ -235,7 +235,7 @@ pub struct StewardConfig {
     pub authentication: Option<bool>,
 }
 
-/// The first keys of each group in the steward's last restore of keys, escaped. `etcd-steward key-names` prints this in
+/// The first keys, or all objects, of each group in the steward's last restore, escaped. `etcd-steward key-names` prints this in
 /// the steward's container, so only users who may exec into that container can see the names.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -244,6 +244,7 @@ pub struct KeyNames {
     pub request_id: String,
     pub created: Vec<String>,
     pub overwritten: Vec<String>,
+    pub repaired: Vec<String>,
     pub deleted: Vec<String>,
     pub different: Vec<String>,
     pub leased: Vec<String>,

@@ -25,6 +25,7 @@ impl SelectorArgs {
             namespace: self.in_namespace.clone(),
             all_namespaces: self.in_all.then_some(true),
             etcd_prefix: self.etcd_prefix.clone(),
+            ..ObjectSelection::default()
         }
     }
 }

@@ -48,6 +48,9 @@ pub(crate) struct LogArgs {
     common: Common,
     #[command(flatten)]
     span: SpanArgs,
+    /// Also list the updates that only change the status of an object.
+    #[arg(long)]
+    status: bool,
     /// Output format. With json, each change is printed on one line.
     #[arg(short, long, value_name = "FORMAT", default_value = "table", value_parser = ["table", "json"])]
     output: String,
@@ -84,6 +87,7 @@ pub(crate) async fn run(connection: &Connection, command: &Command) -> Result<Ou
             .common
             .call("log")
             .span(&args.span)
+            .switch("status", args.status)
             .flag("output", Some(&args.output)),
         Command::Get(args) => {
             let call = args.common.call("get").at(args.at.as_ref());

@@ -42,7 +42,10 @@ pub use self::{
     etcd::EtcdArgs,
     exit::Exit,
     interrupt::Interrupt,
-    keys::Verb as KeysVerb,
+    keys::{
+        Verb as KeysVerb,
+        source::{SnapshotFile, Source as KeySource},
+    },
     objects::{SelectorArgs, Verb as ObjectsVerb},
     output::{Format, Output, Report},
     retention::RetentionArgs,

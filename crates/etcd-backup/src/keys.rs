@@ -4,6 +4,7 @@
 //! States and differences come from the restore plan, so they show what a restore to the same point would give. See
 //! docs/design/0050-reading-keys.md.
 
+mod accidents;
 pub(crate) mod folding;
 mod layout;
 mod log;
@@ -17,7 +18,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-pub use etcd_storage::keys::{Keys, LogEntry, Options, Selection, Version};
+pub use etcd_storage::keys::{Keys, LogEntry, Options, Selection, Values, Version};
 use etcd_storage::{
     assemble::{self, OnProgress},
     keys::{self, Differences},
@@ -26,6 +27,7 @@ use etcd_storage::{
 use user_input::time_flags::Point;
 
 pub use self::{
+    accidents::AccidentSearch,
     log::{LogItem, Note, Span, log},
     printable::{Printable, parse_key},
 };

@@ -44,34 +44,37 @@ use etcd_backup::{
     keys::Selection,
     restore::{Backups, RestorePoint, Rules},
 };
+use kube_storage::Marker;
 use steward_proto::v1::{KeysPreview, RestoreKeysResult};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
+pub(crate) use self::report::shorten;
 use self::{
     batch::Batch,
     batches::Batches,
     deletions::Deletions,
     live::LiveKeys,
+    objects::Moment,
     report::Report,
     source::{Found, Source},
     verdict::{Entry, KeyPolicy, Verdict},
 };
-pub use self::{error::KeyRestoreError, limits::Limits, site::Site, subject::Subject, verdict::Mode};
+pub use self::{
+    error::KeyRestoreError, limits::Limits, objects::Objects, site::Site, subject::Subject, verdict::Mode,
+};
 use crate::operations::ProgressReporter;
 
 /// The shortest pause after a transaction. The restore pauses for as long as the transaction took, to leave etcd to
 /// other clients at least half of the time.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
-/// The time in which Kubernetes' controllers learn of one wave of objects, before the next one is written.
-const WAVE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A request to preview or restore keys, with its dependencies.
 #[derive(Debug)]
 pub struct KeyRestore {
     pub site: Site,
     pub subject: Subject,
-    /// For objects, [`RestorePoint::Latest`] stands for the state of each before its last deletion.
+    /// For objects, [`RestorePoint::Latest`] stands for the moment before the accident that has deleted them.
     pub point: RestorePoint,
     /// The timeline of the point, if a person has picked one.
     pub timeline: Option<String>,
@@ -85,50 +88,78 @@ pub struct KeyRestore {
 /// What a preview has read from the backups. A caller that keeps it for the approved run avoids reading the chain twice.
 #[derive(Default)]
 #[expect(missing_debug_implementations, reason = "it contains the values of keys")]
-pub struct ReadKeys(Option<Source>);
+pub struct ReadKeys {
+    keys: Option<Source>,
+    objects: Option<Moment>,
+}
 
 impl KeyRestore {
-    /// Compares all keys with the cluster, and checks the consent and the limits. With a consent, a second pass then
-    /// writes the keys. So an obstacle that can be foreseen stops the restore before its first write.
     pub async fn run(
         &self,
         read: &mut ReadKeys,
         progress: &ProgressReporter,
     ) -> Result<RestoreKeysResult, KeyRestoreError> {
-        let limits = self.site.limits;
         let live = LiveKeys::connect(&self.site, self.consent.as_ref()).await?;
-        live.check_room(limits, 0).await?;
-        let rules = Box::pin(self.rules(&live)).await?;
-        // The plan for objects depends on the cluster, which may have changed since the preview.
-        let kept = read.0.take().filter(|_| matches!(self.subject, Subject::Keys(_)));
-        let (source, selection) = match (&self.subject, kept) {
-            (Subject::Keys(selection), Some(source)) => (source, selection.clone()),
-            (Subject::Keys(selection), None) => {
-                let found = Found::read(&self.site, selection, rules, progress).await?;
-                (Source::new(found).await?, selection.clone())
+        live.check_room(self.site.limits, 0).await?;
+        match &self.subject {
+            Subject::Keys(selection) => {
+                Box::pin(self.restore_keys(selection, &mut read.keys, live, progress)).await
             }
-            (Subject::Objects(selector), _) => {
-                Box::pin(objects::read(self, selector, rules, &live, progress)).await?
+            Subject::Objects(objects) => {
+                Box::pin(objects::run(self, objects, &mut read.objects, live, progress)).await
             }
+        }
+    }
+
+    /// Waits until the backups have the values that the subject had at `revision`, and returns their timeline.
+    pub async fn save_present(&self, revision: i64) -> Result<Option<String>, KeyRestoreError> {
+        if let Subject::Objects(objects) = &self.subject {
+            let live = LiveKeys::connect(&self.site, None).await?;
+            live.signal(objects.selector.registry(), Marker::Flush).await?;
+        }
+        Box::pin(self.site.wait_until_stored(self.subject.prefix(), revision)).await
+    }
+
+    /// A key that has received the stored value after this revision counts as written by an earlier attempt. A preview has
+    /// no earlier attempt.
+    fn attempts_began(&self) -> i64 {
+        self.consent
+            .as_ref()
+            .map_or(i64::MAX, |consent| self.start_revision.max(consent.revision))
+    }
+
+    /// Compares all keys with the cluster, and checks the consent and the limits. With a consent, a second pass then
+    /// writes the keys. So an obstacle that can be foreseen stops the restore before its first write.
+    async fn restore_keys(
+        &self,
+        selection: &Selection,
+        kept: &mut Option<Source>,
+        live: LiveKeys<'_>,
+        progress: &ProgressReporter,
+    ) -> Result<RestoreKeysResult, KeyRestoreError> {
+        let limits = self.site.limits;
+        let source = if let Some(source) = kept.take() {
+            source
+        } else {
+            let rules = Box::pin(self.rules(&live)).await?;
+            Source::new(Found::read(&self.site, selection, rules, progress).await?).await?
         };
-        let source = read.0.insert(source);
-        let (revision, start_revision) = match &self.consent {
-            Some(consent) => (consent.revision, self.start_revision.max(consent.revision)),
-            // A preview has no earlier attempt, so no write may be attributed to one.
-            None => (live.revision().await?, i64::MAX),
+        let source = kept.insert(source);
+        let revision = match &self.consent {
+            Some(consent) => consent.revision,
+            None => live.revision().await?,
         };
         let mut pass = Pass {
             policy: KeyPolicy {
                 mode: self.mode,
                 preview_revision: revision,
-                start_revision,
+                start_revision: self.attempts_began(),
             },
-            deletions: Deletions::after(revision, &selection, &self.site, progress),
+            deletions: Deletions::after(revision, selection, &self.site, progress),
             deleted_entries: 0,
             live,
             limits,
-            subject: &self.subject,
-            selection: &selection,
+            selection,
             progress,
         };
         let is_exact = self.mode == Mode::Exact;
@@ -142,12 +173,13 @@ impl KeyRestore {
             cluster_id: pass.live.cluster_id(),
             revision,
             source_revision: source.revision,
-            digest: source.digest(&self.subject, self.mode),
+            digest: source.digest(selection, self.mode),
+            ..KeysPreview::default()
         };
         if self.consent.as_ref().is_some_and(|consent| *consent != preview) {
             return Err(KeyRestoreError::OtherKeys);
         }
-        if report.keys() + deleted_before == 0 && source.plan.is_none() {
+        if report.keys() + deleted_before == 0 {
             return Err(KeyRestoreError::NoKeys(source.revision));
         }
         pass.live.check_room(limits, report.growth()).await?;
@@ -160,7 +192,7 @@ impl KeyRestore {
                 report.complete_exact(deleted_before, verified);
             }
         }
-        Ok(report.into_result(preview, self.mode, source))
+        Ok(report.into_result(preview, selection, self.mode, source))
     }
 
     /// The rules that lead to the keys.
@@ -171,20 +203,15 @@ impl KeyRestore {
     async fn rules(&self, live: &LiveKeys<'_>) -> Result<Rules, KeyRestoreError> {
         let mut rules = self.site.rules(self.point.clone()).await?;
         rules.timeline.clone_from(&self.timeline);
-        let RestorePoint::Time(time) = self.point else {
+        let (&RestorePoint::Time(time), Some(store)) = (&self.point, self.site.store()) else {
             return Ok(rules);
         };
-        let plan = Backups::open(&self.site.store, rules.clone())
-            .await?
-            .plan()
-            .await?;
+        let plan = Backups::open(store, rules.clone()).await?.plan().await?;
         if let Some(consent) = &self.consent {
             rules.point = RestorePoint::Revision(consent.source_revision);
             rules.timeline = plan.cluster_id().map(str::to_owned);
         } else if self.mode != Mode::Missing && plan.covered_until() < time {
-            self.site
-                .wait_until_stored(self.subject.prefix(), live.revision().await?)
-                .await?;
+            self.save_present(live.revision().await?).await?;
         }
         Ok(rules)
     }
@@ -198,7 +225,6 @@ struct Pass<'a> {
     /// How many of the compared keys are among the deletions.
     deleted_entries: usize,
     limits: Limits,
-    subject: &'a Subject,
     selection: &'a Selection,
     progress: &'a ProgressReporter,
 }
@@ -218,14 +244,14 @@ impl<'a> Pass<'a> {
     }
 
     /// Decides about each key, and writes nothing. Fails if a key that is to be written is too large for etcd.
-    async fn compare(&mut self, source: &mut Source) -> Result<Report<'a>, KeyRestoreError> {
-        let (mut batches, mut report) = (self.batches(source)?, Report::new(self.subject));
+    async fn compare(&mut self, source: &mut Source) -> Result<Report, KeyRestoreError> {
+        let (mut batches, mut report) = (self.batches(source)?, Report::default());
         while let Some(batch) = batches.next(&self.live).await? {
             for (entry, verdict) in batch.iter().zip(self.decide(&batch).await?) {
                 if verdict.expected_revision().is_some() && !self.limits.allow_request(entry.request_bytes())
                 {
                     return Err(KeyRestoreError::RequestTooLarge {
-                        key: report::name(self.subject, &entry.key),
+                        key: report::name(&entry.key),
                         bytes: entry.request_bytes(),
                     });
                 }
@@ -246,8 +272,8 @@ impl<'a> Pass<'a> {
     }
 
     /// Collects the keys that need a write from several batches, so that the transactions follow the change and not the prefix.
-    async fn write(&mut self, source: &mut Source, total: i64) -> Result<Report<'a>, KeyRestoreError> {
-        let (mut batches, mut report) = (self.batches(source)?, Report::new(self.subject));
+    async fn write(&mut self, source: &mut Source, total: i64) -> Result<Report, KeyRestoreError> {
+        let (mut batches, mut report) = (self.batches(source)?, Report::default());
         let mut pending = Batch::default();
         while let Some(batch) = batches.next(&self.live).await? {
             let verdicts = self.decide(&batch).await?;
@@ -259,9 +285,6 @@ impl<'a> Pass<'a> {
                 if !pending.has_room_for(&entry, self.limits) {
                     let full = mem::take(&mut pending).into_entries();
                     self.write_batch(&full, &mut report).await?;
-                    if full.iter().any(|written| written.place.wave != entry.place.wave) {
-                        sleep(WAVE_PAUSE).await;
-                    }
                 }
                 pending.push(entry);
             }
@@ -279,7 +302,7 @@ impl<'a> Pass<'a> {
     ///
     /// If a client wins the race for one of the keys, the transaction's guard fails, and the batch is decided again.
     /// That key is then left alone, so each retry has fewer keys to write, and the loop ends.
-    async fn write_batch(&mut self, batch: &[Entry], report: &mut Report<'_>) -> Result<(), KeyRestoreError> {
+    async fn write_batch(&mut self, batch: &[Entry], report: &mut Report) -> Result<(), KeyRestoreError> {
         let verdicts = loop {
             // Other clients fill the database too.
             self.live.check_room(self.limits, 0).await?;
@@ -322,19 +345,6 @@ impl<'a> Pass<'a> {
             self.policy
                 .decide(lacks_lease, found, self.deletions.contains(&entry.key))
         });
-        let verdicts: Vec<_> = verdicts.collect();
-        // The plan for the other objects counts on the write of a container that is missing or is to be overwritten.
-        let is_lost = |((entry, found), verdict): ((&Entry, &Option<_>), &Verdict)| {
-            *verdict == Verdict::Changed
-                && (found.is_none() || self.policy.mode != Mode::Missing)
-                && self
-                    .subject
-                    .object(&entry.key)
-                    .is_some_and(|id| id.is_container())
-        };
-        if batch.iter().zip(&found).zip(&verdicts).any(is_lost) {
-            return Err(KeyRestoreError::ContainerChanged);
-        }
-        Ok(verdicts)
+        Ok(verdicts.collect())
     }
 }

@@ -13,7 +13,7 @@ use std::{fmt, path::PathBuf, sync::Arc};
 
 pub use self::{
     log::{Log, LogEntry, log_of_delta, log_of_full},
-    state::{Difference, Differences, Keys, Version, differences, state},
+    state::{Difference, Differences, Keys, Values, Version, differences, state},
     usage::{Pages, Usage, Usages, usage},
 };
 use crate::full::IntegrityOverrides;

@@ -6,7 +6,15 @@ use crate::kinds::BUILT_IN;
 
 pub const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
 pub const SERVICES: &str = "services/specs";
+pub(crate) const ACCOUNTS: &str = "serviceaccounts";
+pub(crate) const CLAIMS: &str = "persistentvolumeclaims";
+pub(crate) const ENDPOINTS: &str = "services/endpoints";
+pub(crate) const JOBS: &str = "jobs";
+pub(crate) const LEASES: &str = "leases";
 pub(crate) const NAMESPACES: &str = "namespaces";
+pub(crate) const PODS: &str = "pods";
+pub(crate) const STATEFUL_SETS: &str = "statefulsets";
+pub(crate) const VOLUMES: &str = "persistentvolumes";
 
 /// The folders of the API servers' own records, which no API serves.
 const INTERNAL: [&str; 3] = ["masterleases", "peerserverleases", "ranges"];
@@ -122,23 +130,47 @@ impl ObjectId {
 
     /// Whether this is a claim or a volume, whose loss or replacement may lose data.
     pub(crate) fn holds_data(&self) -> bool {
-        ["persistentvolumeclaims", "persistentvolumes"].contains(&self.folder.as_str())
+        [CLAIMS, VOLUMES].contains(&self.folder.as_str())
     }
 
     /// Whether Kubernetes creates this object at once in each new namespace.
-    pub(crate) fn comes_with_namespace(&self) -> bool {
+    pub fn comes_with_namespace(&self) -> bool {
         matches!(
             (self.folder.as_str(), self.name.as_str()),
-            ("serviceaccounts", "default") | ("configmaps", "kube-root-ca.crt")
+            (ACCOUNTS, "default") | ("configmaps", "kube-root-ca.crt")
         )
     }
 
-    /// Whether objects of this kind are usually created and deleted by a controller, which replaces them with equal ones.
+    /// Whether objects of this kind are usually created and deleted by one of Kubernetes' controllers.
     pub(crate) fn is_of_derived_kind(&self) -> bool {
         matches!(
             self.folder.as_str(),
-            "controllerrevisions" | "endpointslices" | "jobs" | "pods" | "replicasets" | "services/endpoints"
+            "controllerrevisions" | "endpointslices" | "replicasets" | ENDPOINTS | JOBS | PODS
         )
+    }
+
+    /// Whether objects of this kind change all the time, and say nothing about what people have done.
+    pub(crate) fn is_noise(&self) -> bool {
+        ["events", LEASES].contains(&self.folder.as_str())
+    }
+
+    /// Whether the object only contains data for others.
+    pub(crate) fn is_passive(&self) -> bool {
+        ["configmaps", "secrets"].contains(&self.folder.as_str())
+    }
+
+    /// For Helm's record of a revision, the name of the release.
+    pub(crate) fn recorded_release(&self) -> Option<&str> {
+        let rest = self
+            .name
+            .strip_prefix("sh.helm.release.v1.")
+            .filter(|_| self.is_passive())?;
+        Some(rest.rsplit_once(".v")?.0)
+    }
+
+    /// The object of this name and folder in the same namespace.
+    pub(crate) fn sibling(&self, folder: &str, name: &str) -> Self {
+        Self::new(folder, self.namespace.as_deref(), name)
     }
 }
 

@@ -16,11 +16,11 @@ use crate::types::{Field, Shape, TYPES, Type, WhenEmpty};
 const MAX_DEPTH: usize = 64;
 
 #[derive(Message)]
-struct Time {
+pub(crate) struct Time {
     #[prost(int64, optional, tag = "1")]
-    seconds: Option<i64>,
+    pub(crate) seconds: Option<i64>,
     #[prost(int32, tag = "2")]
-    nanos: i32,
+    pub(crate) nanos: i32,
 }
 
 #[derive(Message)]
@@ -52,9 +52,18 @@ pub(crate) struct Decoder {
     path: Vec<&'static str>,
     /// The places of fields that the table lacks, such as `spec.template.spec.#44`.
     pub(crate) unknown: BTreeSet<String>,
+    skips_json: bool,
 }
 
 impl Decoder {
+    /// Leaves out the fields that contain JSON text. The managed fields are such, and are most of an object's metadata.
+    pub(crate) fn without_json() -> Self {
+        Self {
+            skips_json: true,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn message(&mut self, name: &str, bytes: &[u8]) -> Option<Map<String, Value>> {
         let known = TYPES.messages.get(name).filter(|_| self.path.len() < MAX_DEPTH)?;
         let nulls = known.iter().filter(|field| field.when_empty == WhenEmpty::Null);
@@ -116,6 +125,7 @@ impl Decoder {
                 either if either.is_string => either.string.into(),
                 either => either.int.into(),
             },
+            (Type::Json, _) if self.skips_json => Value::Null,
             (Type::Json, Wire::Bytes(bytes)) => match bytes_of_field(bytes, 1)? {
                 [] => Value::Null,
                 text => serde_json::from_slice(text).ok()?,
@@ -158,6 +168,18 @@ impl<'a> Wire<'a> {
 /// The content of a field with a length. It is empty if the message lacks the field.
 pub(crate) fn bytes_of_field(message: &[u8], number: u32) -> Option<&[u8]> {
     find(message, number)?.map_or(Some(&[]), Wire::bytes)
+}
+
+/// The other fields of a message, with the bytes that they have.
+pub(crate) fn without_field(mut message: &[u8], unwanted: u32) -> Option<Vec<u8>> {
+    let mut others = Vec::with_capacity(message.len());
+    while !message.is_empty() {
+        let before = message;
+        if next_field(&mut message)?.0 != unwanted {
+            others.extend_from_slice(&before[..before.len() - message.len()]);
+        }
+    }
+    Some(others)
 }
 
 #[expect(clippy::option_option, reason = "the outer one says whether the message is well-formed")]

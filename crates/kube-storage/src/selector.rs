@@ -7,11 +7,9 @@ use parking_lot::Mutex;
 use crate::{
     id::{NAMESPACES, ObjectId, Registry},
     kinds::Word,
-    value::Object,
+    labels::LabelSelector,
+    value::{Metadata, Object},
 };
-
-/// Kinds that change all the time, and say nothing about what people have done.
-const NOISE: [&str; 2] = ["events", "leases"];
 
 const MAX_NEAR_NAMES: usize = 5;
 /// The Jaro-Winkler similarity from which a name is suggested.
@@ -34,12 +32,20 @@ pub enum SelectorError {
          all namespaces"
     )]
     Empty,
+    #[error(
+        "{0:?} isn't a label selector: write app=web, tier!=cache, or 'app in (web,db)', joined by commas"
+    )]
+    Labels(String),
+    #[error(
+        "a Helm release is selected by its name and its namespace alone: give the namespace, and no objects or labels"
+    )]
+    Release,
 }
 
 /// Why an object is selected. The most explicit reason is the greatest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Match {
-    /// It is in the selected namespace or category, or of the selected CustomResourceDefinition.
+    /// It is in the selected namespace, category or release, or of the selected CustomResourceDefinition.
     Contained,
     Kind,
     Name,
@@ -53,11 +59,19 @@ struct Target {
     name: Option<String>,
 }
 
+/// What a selection demands of the values.
+#[derive(Debug, Clone)]
+enum Filter {
+    Labels { text: String, selector: LabelSelector },
+    Release { namespace: String, name: String },
+}
+
 #[derive(Debug, Clone)]
 pub struct Selector {
     registry: Registry,
     scope: Scope,
     targets: Vec<Target>,
+    filter: Option<Filter>,
     has_contents: bool,
     /// What the user may have meant, of the keys that weren't selected. Clones add to the same set.
     near_names: Arc<Mutex<BTreeSet<String>>>,
@@ -96,9 +110,30 @@ impl Selector {
             registry,
             scope,
             targets: targets.collect::<Result<_, _>>()?,
+            filter: None,
             has_contents: false,
             near_names: Arc::default(),
         })
+    }
+
+    /// Keeps only the objects with these labels, or else selects the records and the objects of a Helm release, which may lie
+    /// outside of its namespace.
+    pub fn with_filter(self, labels: Option<&str>, release: Option<&str>) -> Result<Self, SelectorError> {
+        let filter = match (labels, release, &self.scope) {
+            (None, None, _) => None,
+            (Some(text), None, _) => Some(Filter::Labels {
+                selector: LabelSelector::parse(text).ok_or_else(|| SelectorError::Labels(text.to_owned()))?,
+                text: text.to_owned(),
+            }),
+            (None, Some(name), Scope::Namespace(namespace)) if self.targets.is_empty() => {
+                Some(Filter::Release {
+                    namespace: namespace.clone(),
+                    name: name.to_owned(),
+                })
+            }
+            _ => return Err(SelectorError::Release),
+        };
+        Ok(Self { filter, ..self })
     }
 
     /// Lets the name of a Namespace or a CustomResourceDefinition also select what `kubectl delete` deletes with it.
@@ -122,7 +157,17 @@ impl Selector {
             Scope::Namespace(name) => name,
             Scope::NoNamespace => "",
         };
-        serde_json::json!([self.registry.prefix(), namespace, targets.collect::<Vec<_>>()]).to_string()
+        let filter = self.filter.as_ref().map(|filter| match filter {
+            Filter::Labels { text, .. } => ("labels", text),
+            Filter::Release { name, .. } => ("release", name),
+        });
+        serde_json::json!([
+            self.registry.prefix(),
+            namespace,
+            targets.collect::<Vec<_>>(),
+            filter
+        ])
+        .to_string()
     }
 
     pub fn names_one_object(&self) -> bool {
@@ -170,7 +215,11 @@ impl Selector {
         is_selected
     }
 
+    /// Why an object is selected, as far as its key tells.
     pub fn matches(&self, id: &ObjectId) -> Option<Match> {
+        if matches!(self.filter, Some(Filter::Release { .. })) {
+            return (!id.is_noise()).then_some(Match::Contained);
+        }
         let is_in_scope = match (&self.scope, &id.namespace) {
             (Scope::AllNamespaces, _) | (_, None) => true,
             (Scope::Namespace(wanted), Some(namespace)) => wanted == namespace,
@@ -178,8 +227,40 @@ impl Selector {
         };
         let targets = self.targets.iter().filter(|_| is_in_scope);
         let explicit = targets.filter_map(|target| target.matches(id)).max();
-        let is_contained = || self.is_contained(id) && !NOISE.contains(&id.folder.as_str());
+        let is_contained = || self.is_contained(id) && !id.is_noise();
         explicit.or_else(|| is_contained().then_some(Match::Contained))
+    }
+
+    /// Whether an object that [`Self::matches`] passes the filter too. `None` if that depends on unreadable metadata.
+    pub(crate) fn accepts(&self, id: &ObjectId, metadata: Option<&Metadata>) -> Option<bool> {
+        match &self.filter {
+            None => Some(true),
+            Some(Filter::Labels { selector, .. }) => Some(selector.accepts(&metadata?.labels)),
+            Some(Filter::Release { namespace, name }) => {
+                let is_in_namespace = id.namespace.as_ref() == Some(namespace);
+                if let Some(recorded) = id.recorded_release() {
+                    return Some(is_in_namespace && recorded == name);
+                }
+                let Some(Metadata { annotations, .. }) = metadata else {
+                    return (!is_in_namespace).then_some(false);
+                };
+                let release = (
+                    annotations.release_namespace.as_ref(),
+                    annotations.release.as_ref(),
+                );
+                Some(release == (Some(namespace), Some(name)))
+            }
+        }
+    }
+
+    /// Whether the user has named the object, as an argument or as the namespace to restore.
+    pub(crate) fn names(&self, id: &ObjectId) -> bool {
+        match self.matches(id) {
+            Some(Match::Contained) if self.filter.is_none() && id.folder == NAMESPACES => {
+                matches!(self.scope, Scope::Namespace(_))
+            }
+            by => by == Some(Match::Name),
+        }
     }
 
     fn is_contained(&self, id: &ObjectId) -> bool {
@@ -199,15 +280,8 @@ impl Selector {
         self.has_contents && id.containers().any(is_named)
     }
 
-    /// Whether an object that isn't selected may have been deleted by the garbage collector with one that is.
-    pub(crate) fn may_be_dependent(&self, id: &ObjectId) -> bool {
-        let is_in_scope =
-            matches!(&self.scope, Scope::Namespace(wanted) if id.namespace.as_ref() == Some(wanted));
-        self.has_contents && is_in_scope && !NOISE.contains(&id.folder.as_str())
-    }
-
     /// The names in the arguments that none of these objects has, as `TYPE/NAME`.
-    pub(crate) fn unmatched<'a>(&self, ids: &(impl Iterator<Item = &'a ObjectId> + Clone)) -> Vec<String> {
+    pub fn unmatched<'a>(&self, ids: &(impl Iterator<Item = &'a ObjectId> + Clone)) -> Vec<String> {
         let is_unmatched = |target: &&Target| !ids.clone().any(|id| target.matches(id).is_some());
         let named = self.targets.iter().filter(|target| target.name.is_some());
         let text = |target: &Target| Some(format!("{}/{}", target.word.name, target.name.as_ref()?));
@@ -343,6 +417,62 @@ pub(crate) mod tests {
             let selector = Selector::new(Registry::new(""), Scope::NoNamespace, &arguments);
             assert!(selector.is_err(), "{arguments:?}");
         }
+    }
+
+    #[test]
+    fn labels_and_releases_are_read_from_the_metadata() {
+        let annotations =
+            json!({"meta.helm.sh/release-name": "web", "meta.helm.sh/release-namespace": "shop"});
+        let value = json!({"metadata": {"labels": {"app": "web"}, "annotations": annotations}});
+        let metadata = Metadata::decode(value.to_string().as_bytes()).unwrap();
+        for (labels, release, path, metadata, expected) in [
+            (
+                Some("app=web"),
+                None,
+                "secrets/shop/a",
+                Some(&metadata),
+                Some(true),
+            ),
+            (
+                Some("app=db"),
+                None,
+                "secrets/shop/a",
+                Some(&metadata),
+                Some(false),
+            ),
+            (
+                Some("app=web"),
+                None,
+                "secrets/other/a",
+                Some(&metadata),
+                Some(false),
+            ),
+            (Some("app=web"), None, "secrets/shop/a", None, None),
+            (None, Some("web"), "clusterroles/a", Some(&metadata), Some(true)),
+            (None, Some("db"), "clusterroles/a", Some(&metadata), Some(false)),
+            (
+                None,
+                Some("web"),
+                "secrets/shop/sh.helm.release.v1.web.v2",
+                None,
+                Some(true),
+            ),
+            (
+                None,
+                Some("web"),
+                "secrets/other/sh.helm.release.v1.web.v2",
+                None,
+                Some(false),
+            ),
+        ] {
+            let selector = selector("-n shop").with_filter(labels, release).unwrap();
+            let id = selector.registry().id(format!("/{path}").as_bytes()).unwrap();
+            let accepts = selector
+                .matches(&id)
+                .map_or(Some(false), |_| selector.accepts(&id, metadata));
+            assert_eq!(accepts, expected, "{labels:?} {release:?} {path}");
+        }
+        assert!(selector("-A").with_filter(None, Some("web")).is_err());
     }
 
     #[test]

@@ -1,27 +1,36 @@
-//! Brings objects back into a running cluster: which versions ([`Search`]), which of them can come back ([`Candidates`]), and
-//! in which order ([`Plan`]).
+//! Brings objects back into a running cluster.
+//!
+//! 1. A [`Search`] reads the log of changes, and finds the [`Accident`]. All objects come from the moment before it.
+//! 2. [`Candidates`] are the selected objects of that moment, with all that belongs to them.
+//! 3. A [`Plan`] compares them with the running [`Cluster`], and says what to write.
+//! 4. [`Candidates::check`] compares them with the cluster again, after its controllers have seen them.
 
+mod accident;
 mod candidates;
+mod check;
+mod cluster;
 mod facts;
 mod fate;
 mod order;
 mod plan;
+mod problem;
 mod search;
 #[cfg(test)]
 mod tests;
 
 pub use self::{
-    candidates::{Candidates, Cluster},
-    order::Place,
+    accident::{Accident, Accidents},
+    candidates::{Candidates, Impact},
+    cluster::{Cluster, Stored},
+    fate::{Action, Options},
+    order::{Family, Write},
     plan::Plan,
-    search::{Change, Cutoffs, Search},
+    problem::{Hindrance, Problem},
+    search::{Change, Search},
 };
 
-/// The most objects of one restore or List. What is known about each of them is held in memory.
+/// The most objects of one restore. What is known about each of them is held in memory.
 pub const MAX_OBJECTS: usize = 50_000;
-
-/// How many owners of owners are followed. References may form a cycle.
-const MAX_GENERATIONS: u8 = 8;
 
 /// Why nothing is restored. Messages get into the status of a task, so they name no object.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,25 +40,21 @@ pub enum Obstacle {
     )]
     NoNamespace(String),
     #[error(
-        "the namespace of the objects is terminating, so Kubernetes would delete them again: wait until the \
-         namespace is gone, or restore it with the objects and allow overwriting"
+        "the namespace of the objects is terminating, so Kubernetes would delete them again: restore the \
+         namespace with the objects"
     )]
     TerminatingNamespace(String),
     #[error("more than {MAX_OBJECTS} objects are selected: select one namespace or kind at a time")]
     TooManyObjects,
     #[error(
-        "the Namespace of the objects can't be restored: choose an earlier time or revision, restore the \
-         Namespace's owner too, or create the Namespace by hand"
+        "more than one deletion could be meant, so name the objects, or specify the revision before the \
+         deletion: {}",
+        accident::choices(.0)
     )]
-    BlockedNamespace { name: String, cause: String },
+    SeveralAccidents(Vec<Accident>),
     #[error(
-        "the API server encrypts Namespaces, so the backups don't show for certain when this deletion began: \
-         specify a time or revision before the deletion, probably revision {0}"
-    )]
-    UnknownBeginning(i64),
-    #[error(
-        "the backups lack the changes just before revision {0}, so Druid can't find out when the objects were \
-         deleted: check the objects' names, or specify a time or revision before the deletion"
+        "the changes just before revision {0} are missing in the backups, or are too many to search, so Druid \
+         can't find out when the deletion began: specify a time or revision before the deletion"
     )]
     Gap(i64),
 }

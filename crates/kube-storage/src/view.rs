@@ -1,8 +1,13 @@
 //! Prepares decoded objects for people, and for `kubectl apply`.
 
+use std::collections::HashSet;
+
 use serde_json::{Value, json};
 
-use crate::id::ObjectId;
+use crate::{
+    id::{ACCOUNTS, ENDPOINTS, ObjectId, SERVICES},
+    value::{Metadata, Object, Owner},
+};
 
 /// Not valid base64, so that the API server refuses a Secret that is applied with hidden values.
 const HIDDEN: &str = "<hidden>";
@@ -70,8 +75,52 @@ const OF_ITS_CLUSTER: &[(&str, &[&str])] = &[
 pub fn pass(id: &ObjectId) -> u8 {
     match id.folder.as_str() {
         _ if id.is_container() => 0,
-        "serviceaccounts" => 1,
+        ACCOUNTS => 1,
         _ => 2,
+    }
+}
+
+/// Finds the objects that a List can do without, because controllers in the other cluster create them from the others.
+#[derive(Debug, Default)]
+pub struct Derived {
+    /// The Endpoints of Services without a selector.
+    manual_endpoints: HashSet<ObjectId>,
+    /// The UIDs of paused Deployments and of the ReplicaSets of earlier rollouts. No controller creates those ReplicaSets.
+    idle: HashSet<String>,
+}
+
+impl Derived {
+    /// Has to see each object of the List before [`Self::contains`] is asked.
+    pub fn learn(&mut self, id: &ObjectId, value: &[u8]) {
+        let is_of_interest = [SERVICES, "deployments", "replicasets"].contains(&id.folder.as_str());
+        let Some(Ok(Object { json, .. })) = is_of_interest.then(|| Object::decode(value)) else {
+            return;
+        };
+        let spec = &json["spec"];
+        if id.folder == SERVICES && !spec["selector"].is_object() {
+            self.manual_endpoints.insert(id.sibling(ENDPOINTS, &id.name));
+        } else if spec["paused"] == true || (id.folder == "replicasets" && spec["replicas"] == 0) {
+            self.idle
+                .extend(json["metadata"]["uid"].as_str().map(str::to_owned));
+        }
+    }
+
+    pub fn contains(&self, id: &ObjectId, value: &[u8]) -> bool {
+        if id.folder == ENDPOINTS {
+            return !self.manual_endpoints.contains(id);
+        }
+        let Ok(Metadata {
+            uid,
+            owner_references: owners,
+            ..
+        }) = Metadata::decode(value)
+        else {
+            return id.is_of_derived_kind() || id.comes_with_namespace();
+        };
+        let is_created_by = |owner: &Owner| owner.is_controller() && !self.idle.contains(&owner.uid);
+        id.comes_with_namespace()
+            || (!id.holds_data() && !owners.is_empty() && owners.iter().all(Owner::is_pod))
+            || (id.is_of_derived_kind() && !self.idle.contains(&uid) && owners.iter().any(is_created_by))
     }
 }
 

@@ -140,8 +140,13 @@ impl StockCluster {
             self.path(&format!("steward-{port}.log")),
             format!("--listen-health=127.0.0.1:{port}"),
         );
-        let mut command =
-            self.command(&[&["snapshot", "--delta-snapshot-period=1s", &health], flags].concat())?;
+        let mut command = self.command(&[&["snapshot", &health], flags].concat())?;
+        if !flags
+            .iter()
+            .any(|flag| flag.starts_with("--delta-snapshot-period"))
+        {
+            command.arg("--delta-snapshot-period=1s");
+        }
         let file = File::create(&log)?;
         let child = command.stdout(file.try_clone()?).stderr(file).spawn()?;
         Ok(LoneSteward { child, port, log })

@@ -1,5 +1,6 @@
 //! `etcd-steward objects` on the backups of a real API server.
 
+mod pause;
 mod reading;
 mod undelete;
 
@@ -24,7 +25,7 @@ const PREFIX: &str = "/tenants/a";
 /// An API server on a stock etcd, which a steward backs up. The fields are dropped in this order.
 struct ControlPlane {
     api: ApiServer,
-    _steward: LoneSteward,
+    steward: LoneSteward,
     etcd: StockCluster,
 }
 
@@ -48,7 +49,7 @@ impl ControlPlane {
         }
         let plane = Self {
             api: ApiServer::start_on(etcd.endpoints(), &flags).await?,
-            _steward: etcd.start_steward(&[])?,
+            steward: etcd.start_steward(&[])?,
             etcd,
         };
         apply(&plane.api, include_str!("objects/definition.yaml"))?;
@@ -66,6 +67,15 @@ impl ControlPlane {
 
     fn refusal(&self, line: &str) -> Result<String> {
         self.etcd.refusal(&arguments(line))
+    }
+
+    /// Whether the command succeeds, and all that it prints.
+    fn attempt(&self, line: &str) -> Result<(bool, String)> {
+        let output = self.etcd.command(&arguments(line))?.output()?;
+        Ok((
+            output.status.success(),
+            String::from_utf8([output.stderr, output.stdout].concat())?,
+        ))
     }
 
     /// Waits until the backups have all writes so far, and returns a revision after them.

@@ -82,7 +82,7 @@ impl Application<'_> {
             ),
             Accident::ScaledToZero => (
                 "kubectl scale statefulset/cache --replicas=0".to_owned(),
-                either(within("statefulset/cache")) + " --overwrite",
+                either(within("statefulset/cache pvc/data-cache-0")) + " --overwrite",
             ),
         };
         self.step(&line).await?;

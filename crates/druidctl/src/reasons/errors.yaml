@@ -276,6 +276,18 @@ sections:
     with: ERR_RESTORE_KEYS
     meaning: The namespace of the selected objects doesn't exist or is terminating, and isn't restored with them.
     next: "[Restore the whole namespace](../usage/objects.md#undelete-a-namespace), or create it first."
+  - reasons: [SeveralDeletions]
+    with: ERR_RESTORE_KEYS
+    meaning: The selected objects were deleted on several occasions, and any of them could be meant.
+    next: Run `druidctl objects log NAME --deleted` to list the occasions. Then name the objects, or pass the point before one of them as `--at`.
+  - reasons: [ObjectsMissing]
+    with: ERR_RESTORE_KEYS
+    meaning: Some objects can't be restored, or aren't as they were after the restore.
+    next: "`druidctl objects restore` names each of them, with [what to do](../reference/kubernetes-objects.md#what-cant-come-back-as-before)."
+  - reasons: [ControllersNotPaused]
+    with: ERR_RESTORE_KEYS
+    meaning: Druid couldn't [pause the controllers](../reference/kubernetes-objects.md#the-pause) of the Kubernetes cluster that uses this Etcd.
+    next: Stop each kube-controller-manager of that cluster, restore the objects, and start the controller managers again.
   - reasons: [TooManyObjects]
     with: ERR_RESTORE_KEYS
     meaning: More than 50,000 objects are selected.

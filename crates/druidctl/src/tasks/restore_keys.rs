@@ -2,7 +2,7 @@
 
 use api::{
     steward::KeyNames,
-    v1alpha1::{EtcdOpsTask, KeyGroup, RestoreKeysConfig, RestoreKeysResult, RestorePoint},
+    v1alpha1::{EtcdOpsTask, KeyGroup, ObjectSelection, RestoreKeysConfig, RestoreKeysResult, RestorePoint},
 };
 use kube::ResourceExt as _;
 use serde_json::json;
@@ -48,10 +48,22 @@ pub(crate) struct ObjectsArgs {
     task: TaskArgs,
     #[command(flatten)]
     objects: SelectorArgs,
+    /// Only the objects with these labels, as for kubectl: app=web.
+    #[arg(short = 'l', long = "selector", value_name = "LABELS")]
+    labels: Option<String>,
+    /// The objects and the records of this Helm release in the namespace of --in, including those outside of it.
+    #[arg(long, value_name = "NAME")]
+    release: Option<String>,
     /// The state to take the objects from: a time like "10m ago", a revision, or the name of a snapshot. Default: the
-    /// state of each object just before its last deletion began.
+    /// moment before the accident that has deleted them.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     at: Option<Point>,
+    /// Write the other objects if some can't be restored. The command still fails.
+    #[arg(long)]
+    partial: bool,
+    /// An encryption key that the API server still has, although no object uses it, as a refusal names it.
+    #[arg(long = "known-key", value_name = "KEY")]
+    known_keys: Vec<String>,
     #[command(flatten)]
     restore: RestoreArgs,
 }
@@ -91,7 +103,13 @@ pub(crate) async fn run(connection: &Connection, args: &Args) -> Result<Outcome>
 
 pub(crate) async fn run_for_objects(connection: &Connection, args: &ObjectsArgs) -> Result<Outcome> {
     let config = RestoreKeysConfig {
-        objects: Some(args.objects.selection()),
+        objects: Some(ObjectSelection {
+            label_selector: args.labels.clone(),
+            helm_release: args.release.clone(),
+            partial: args.partial.then_some(true),
+            known_keys: (!args.known_keys.is_empty()).then(|| args.known_keys.clone()),
+            ..args.objects.selection()
+        }),
         ..args.restore.config(args.at.as_ref())
     };
     restore(connection, &args.task, &args.restore.consent, config).await
@@ -125,7 +143,10 @@ async fn restore(
     let mut page = Page::for_stderr();
     add_preview(&mut page, result, &key_names(&target, &looked).await);
     page.note();
-    if result.written() + result.deleted.count == 0 {
+    if let Some(cause) = refusal(result, &config) {
+        task.mode.print_for_programs(looked)?;
+        return refuse(cause);
+    } else if result.written() + result.deleted.count == 0 {
         output::note("There is nothing to write.");
         task.mode.print_for_programs(looked)?;
         return Ok(Outcome::Success);
@@ -155,6 +176,23 @@ async fn restore(
     config.consent = Some(preview.clone());
     task.run(&target, "restore-keys", &json!({"restoreKeys": config}))
         .await
+}
+
+/// Why a preview of objects can't lead to what the user has asked for.
+fn refusal(result: &RestoreKeysResult, config: &RestoreKeysConfig) -> Option<&'static str> {
+    let is_partial = config.objects.as_ref()?.partial == Some(true);
+    if result.written() > 0 {
+        (result.left_out.count > 0 && !is_partial).then_some(
+            "not all objects can be restored, so nothing was written: remove the causes above, or add --partial to \
+             restore the others",
+        )
+    } else if result.problems.count > 0 {
+        Some("not all objects are back as they were: each line above says what to do")
+    } else {
+        (result.different.count > 0 && !config.is_undelete()).then_some(
+            "the objects differ from those of the restore point: add --overwrite to replace their content",
+        )
+    }
 }
 
 /// The names of the task's keys. Its status lacks them, so they are fetched from the pod whose steward has done the work.
@@ -203,6 +241,12 @@ fn add_preview(page: &mut Page, result: &RestoreKeysResult, names: &KeyNames) {
             &names.overwritten,
         ),
         (
+            "Damaged by the deletion, to be repaired",
+            Tone::Good,
+            &result.repaired,
+            &names.repaired,
+        ),
+        (
             "Created later, to be deleted",
             Tone::Warning,
             &result.deleted,
@@ -233,22 +277,40 @@ fn add_preview(page: &mut Page, result: &RestoreKeysResult, names: &KeyNames) {
     }
 }
 
-/// The command that undoes an exact restore of the Etcd at `path`, also one that has failed halfway. It names a
-/// snapshot, because a revision may mean another state after a later restore.
+/// The command that brings back the values that a restore of the Etcd at `path` has overwritten or deleted, also if that
+/// has failed halfway. It names a snapshot, because a revision may mean another state after a later restore.
 pub(super) fn undo(task: &EtcdOpsTask, path: &str) -> Option<String> {
-    let config = task
-        .spec
-        .config
+    let config = task.spec.config.restore_keys.as_ref()?;
+    let mode = match (config.exact, config.overwrite) {
+        (Some(true), _) => "--exact",
+        (_, Some(true)) => "--overwrite",
+        _ => return None,
+    };
+    let snapshot = task
+        .status
+        .as_ref()?
+        .result
         .restore_keys
-        .as_ref()
-        .filter(|config| config.exact == Some(true))?;
-    let result = task.status.as_ref()?.result.restore_keys.as_ref()?;
-    let snapshot = shlex::try_quote(result.undo_snapshot.as_ref()?).ok()?;
-    let prefix = shlex::try_quote(config.prefix.as_ref().or(config.key.as_ref())?).ok()?;
-    let single = if config.key.is_some() { " --single" } else { "" };
-    Some(format!(
-        "`druidctl keys restore {path} {prefix}{single} --exact --at {snapshot}`"
-    ))
+        .as_ref()?
+        .undo_snapshot
+        .as_ref()?;
+    let mut words = vec![config.noun(), "restore", path];
+    words.extend(config.prefix.as_deref());
+    words.extend(config.key.iter().flat_map(|key| [key, "--single"]));
+    if let Some(objects) = &config.objects {
+        words.extend(objects.select.iter().flatten().map(String::as_str));
+        words.extend((objects.all_namespaces == Some(true)).then_some("--in-all"));
+        for (flag, value) in [
+            ("--in", &objects.namespace),
+            ("--etcd-prefix", &objects.etcd_prefix),
+            ("--selector", &objects.label_selector),
+            ("--release", &objects.helm_release),
+        ] {
+            words.extend(value.iter().flat_map(|value| [flag, value]));
+        }
+    }
+    words.extend([mode, "--at", snapshot]);
+    Some(format!("`druidctl {}`", shlex::try_join(words).ok()?))
 }
 
 /// Shows the keys that a task has skipped, and that no flag would restore.
@@ -300,15 +362,31 @@ mod tests {
 
     #[test]
     fn the_undo_names_the_snapshot() {
-        let task = json!({
-            "metadata": {},
-            "spec": {"config": {"restoreKeys": {"prefix": "/a/", "at": {"revision": 3}, "exact": true}}},
-            "status": {"result": {"restoreKeys": {"undoSnapshot": "Incr-00000004-00000008-100.gz", "undoRevision": 8}}},
-        });
-        assert_eq!(
-            undo(&serde_json::from_value(task).unwrap(), "shop/main").unwrap(),
-            "`druidctl keys restore shop/main /a/ --exact --at Incr-00000004-00000008-100.gz`"
-        );
+        for (config, expected) in [
+            (
+                json!({"prefix": "/a/", "exact": true}),
+                Some("keys restore shop/main /a/ --exact"),
+            ),
+            (
+                json!({"key": "/a b", "overwrite": true}),
+                Some("keys restore shop/main '/a b' --single --overwrite"),
+            ),
+            (
+                json!({"objects": {"select": ["cm/a"], "namespace": "web"}, "overwrite": true}),
+                Some("objects restore shop/main cm/a --in web --overwrite"),
+            ),
+            (json!({"prefix": "/a/"}), None),
+        ] {
+            let task = json!({
+                "metadata": {},
+                "spec": {"config": {"restoreKeys": config}},
+                "status": {"result": {"restoreKeys": {"undoSnapshot": "Incr-00000004-00000008-100.gz", "undoRevision": 8}}},
+            });
+            assert_eq!(
+                undo(&serde_json::from_value(task).unwrap(), "shop/main"),
+                expected.map(|words| format!("`druidctl {words} --at Incr-00000004-00000008-100.gz`"))
+            );
+        }
     }
 
     #[test]

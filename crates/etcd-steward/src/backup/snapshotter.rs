@@ -27,6 +27,7 @@ mod jobs;
 mod next_delta;
 mod offline;
 mod own_chain;
+mod restores;
 mod schedule;
 mod signing_switch;
 mod status;
@@ -216,7 +217,12 @@ impl Snapshotter {
         self.watch_behind_since = None;
         let before = self.collector.delta.last();
         let collected = match events {
-            Ok(events) => self.collector.add(events).await,
+            Ok(events) => {
+                if restores::log_markers(&events) {
+                    self.schedule.delta_within(restores::FLUSH_DELAY);
+                }
+                self.collector.add(events).await
+            }
             Err(error) => Err(error),
         };
         if self.collector.delta.last() > before && final_request::note_write(&self.context) {

@@ -11,10 +11,8 @@ pub(super) struct Batch {
 impl Batch {
     /// An empty batch takes any key, however large.
     pub(super) fn has_room_for(&self, entry: &Entry, limits: Limits) -> bool {
-        self.entries.first().is_none_or(|first| {
-            first.place.step == entry.place.step
-                && limits.allow_batch(self.entries.len() + 1, self.request_bytes + entry.request_bytes())
-        })
+        self.entries.is_empty()
+            || limits.allow_batch(self.entries.len() + 1, self.request_bytes + entry.request_bytes())
     }
 
     pub(super) fn push(&mut self, entry: Entry) {

@@ -9,13 +9,12 @@
 use std::collections::VecDeque;
 
 use etcd_backup::{keys::Selection, keyspace::Cursor};
-use kube_storage::undelete::Place;
 
 use super::{
     batch::Batch, error::KeyRestoreError, limits::Limits, live::LiveKeys, source::Source, verdict::Entry,
 };
 
-/// One walk through the keys. Later keys are found only if those of the backups are in ascending order.
+/// One walk through the keys.
 pub(super) struct Batches<'a> {
     source: &'a mut Source,
     selection: &'a Selection,
@@ -60,11 +59,7 @@ impl<'a> Batches<'a> {
                 continue;
             }
             let is_beyond = stored.last().is_some_and(|last| last.key < key);
-            let entry = Entry {
-                key,
-                stored: None,
-                place: Place::default(),
-            };
+            let entry = Entry { key, stored: None };
             if is_beyond || !later.has_room_for(&entry, self.limits) {
                 self.listed.push_front(entry.key);
                 break;

@@ -123,7 +123,8 @@ impl<'a> Deletions<'a> {
     /// Reads the deletions after `known_until` from the deltas, after etcd has compacted them. Fails unless the backups
     /// continue from there without a gap.
     async fn read_backups(&mut self) -> Result<(), KeyRestoreError> {
-        let (store, since) = (Arc::clone(&self.site.store), self.known_until);
+        let since = self.known_until;
+        let store = Arc::clone(self.site.store().ok_or(KeyRestoreError::PreviewExpired(since))?);
         let rules = self.site.rules(RestorePoint::default()).await?;
         let is_owner = self.site.flush().await?;
         let (query, _stop_on_drop) = source::query(self.site, self.selection.clone(), self.progress);

@@ -3,8 +3,8 @@
 
 use std::io;
 
-use etcd_backup::restore::Refusal;
-use kube_storage::undelete::Obstacle;
+use etcd_backup::{cli::CliError, restore::Refusal};
+use kube_storage::undelete::{Obstacle, Problem};
 use service::{Reason, Retry};
 
 use crate::{backup_handle::BackupError, etcd::EtcdError, stored_state::ComparisonError};
@@ -40,10 +40,34 @@ pub enum KeyRestoreError {
     #[error("{searched}: to undo a change, specify a restore point and allow overwriting")]
     NoDeletion { searched: Searched, near_names: String },
     #[error(
-        "a Namespace or a CustomResourceDefinition has changed since the preview, so the remaining objects \
-         weren't restored: make a new preview"
+        "not all selected objects can be restored ({} can't), so nothing was written: remove the causes that a \
+         preview names, or allow a partial restore",
+        .0.len()
     )]
-    ContainerChanged,
+    LeftOut(Vec<Problem>),
+    #[error(
+        "Kubernetes' controllers would undo the restore, and Druid can't pause them by the Lease \
+         kube-system/kube-controller-manager, so nothing was written: stop each kube-controller-manager, restore \
+         the objects, and start them again"
+    )]
+    ControllersRun,
+    #[error(
+        "Druid can't tell whether Kubernetes' controllers run, because kube-controller-manager has no Lease and \
+         the API server encrypts ServiceAccounts, so nothing was written: start kube-controller-manager once with \
+         --leader-elect, stop it, restore the objects, and start it again"
+    )]
+    NoElection,
+    #[error(
+        "Kubernetes' controllers may have run before all objects were written: restart kube-controller-manager, \
+         and run the restore again"
+    )]
+    PauseLost,
+    #[error(
+        "other clients keep changing the objects, so not all of them were written: stop those clients, and run the restore again"
+    )]
+    Contended,
+    #[error(transparent)]
+    File(#[from] Box<CliError>),
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
     #[error(
@@ -113,18 +137,20 @@ impl Reason for KeyRestoreError {
             | Self::Flush(_)
             | Self::BackupsBehind
             | Self::PresentNotStored(_)
+            | Self::File(_)
             | Self::Unreadable(_) => "BackupsUnreadable",
             Self::NoKeys(_)
             | Self::NoObjects { .. }
             | Self::NoDeletion { .. }
-            | Self::Obstacle(Obstacle::UnknownBeginning(_) | Obstacle::Gap(_)) => "NoKeys",
-            Self::Obstacle(
-                Obstacle::NoNamespace(_)
-                | Obstacle::TerminatingNamespace(_)
-                | Obstacle::BlockedNamespace { .. },
-            ) => "NamespaceMissing",
+            | Self::Obstacle(Obstacle::Gap(_)) => "NoKeys",
+            Self::Obstacle(Obstacle::NoNamespace(_) | Obstacle::TerminatingNamespace(_)) => {
+                "NamespaceMissing"
+            }
             Self::Obstacle(Obstacle::TooManyObjects) => "TooManyObjects",
-            Self::OtherCluster | Self::OtherKeys | Self::ContainerChanged => "ConsentMismatch",
+            Self::Obstacle(Obstacle::SeveralAccidents(_)) => "SeveralDeletions",
+            Self::LeftOut(_) | Self::Contended => "ObjectsMissing",
+            Self::ControllersRun | Self::NoElection | Self::PauseLost => "ControllersNotPaused",
+            Self::OtherCluster | Self::OtherKeys => "ConsentMismatch",
             Self::PreviewExpired(_) => "PreviewExpired",
             Self::NoSpace => "NoSpace",
             Self::QuotaTooSmall { .. } => "QuotaTooSmall",

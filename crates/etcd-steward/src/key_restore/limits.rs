@@ -53,6 +53,16 @@ impl Limits {
         self.max_txn_ops.clamp(1, MAX_BATCH_KEYS)
     }
 
+    /// The most operations of a transaction that is nested in another one, and of the outer one. Both counts add up.
+    pub(super) fn nested_keys(self) -> usize {
+        (self.max_txn_ops / 2).clamp(1, MAX_BATCH_KEYS)
+    }
+
+    /// Whether etcd accepts these keys in nested transactions, beside one more operation.
+    pub(super) fn allow_nested(self, keys: usize, bytes: usize) -> bool {
+        keys.div_ceil(self.nested_keys()) < self.nested_keys() && self.allow_request(bytes)
+    }
+
     /// Whether etcd accepts a transaction to which its keys add so many bytes.
     pub(super) fn allow_request(self, bytes: usize) -> bool {
         bytes + REQUEST_OVERHEAD <= self.max_request_bytes

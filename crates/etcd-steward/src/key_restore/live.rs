@@ -8,7 +8,9 @@ use etcd_client::{
     Client, Compare, CompareOp, GetOptions, KeyValue, PutOptions, ResponseHeader, StatusResponse, Txn, TxnOp,
     TxnOpResponse, TxnResponse,
 };
+use kube_storage::{Marker, Registry};
 use steward_proto::v1::KeysPreview;
+use tokio::time::{Instant, sleep};
 
 use super::{
     error::KeyRestoreError,
@@ -27,12 +29,15 @@ const TXN_TIMEOUT: Duration = Duration::from_secs(30);
 /// may be much larger. Beyond this limit, the keys are read one at a time.
 const MAX_ANSWER_BYTES: usize = 8 << 20;
 const PAGE_KEYS: i64 = 256;
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A connection to the running cluster through one member. Reads fail if the cluster ID changes.
 pub(super) struct LiveKeys<'a> {
     session: Session,
     cluster_id: u64,
     site: &'a Site,
+    /// For how long a request is repeated while etcd doesn't answer.
+    patience: Duration,
 }
 
 impl<'a> LiveKeys<'a> {
@@ -43,7 +48,8 @@ impl<'a> LiveKeys<'a> {
         consent: Option<&KeysPreview>,
     ) -> Result<Self, KeyRestoreError> {
         let session = Session::open(&site.etcd).await?;
-        let cluster_id = status(&session)
+        let cluster_id = session
+            .request(status)
             .await?
             .header()
             .map_or(0, ResponseHeader::cluster_id);
@@ -51,6 +57,7 @@ impl<'a> LiveKeys<'a> {
             session,
             cluster_id,
             site,
+            patience: Duration::ZERO,
         };
         if let Some(consent) = consent
             && (consent.cluster_id != live.cluster_id() || consent.revision > live.revision().await?)
@@ -58,6 +65,15 @@ impl<'a> LiveKeys<'a> {
             return Err(KeyRestoreError::OtherCluster);
         }
         Ok(live)
+    }
+
+    /// A guarded write can be repeated: if the first attempt was applied, the guard fails.
+    pub(super) fn set_patience(&mut self, patience: Duration) {
+        self.patience = patience;
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        self.site.limits
     }
 
     pub(super) fn cluster_id(&self) -> String {
@@ -72,7 +88,7 @@ impl<'a> LiveKeys<'a> {
 
     /// Fails unless the database leaves room for other clients after it has grown by `growth` bytes. Free pages are used first.
     pub(super) async fn check_room(&self, limits: Limits, growth: u64) -> Result<(), KeyRestoreError> {
-        let status = status(&self.session).await?;
+        let status = self.request(status).await?;
         if etcd::alarms(&status).any(|(_, alarm)| alarm == Alarm::NoSpace) {
             return Err(KeyRestoreError::NoSpace);
         }
@@ -147,6 +163,44 @@ impl<'a> LiveKeys<'a> {
             }
         }
         Ok(revision)
+    }
+
+    /// A key as it was at `revision`, or as it is now if that is 0.
+    pub(super) async fn get_one(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, EtcdError> {
+        self.get_first(key, GetOptions::new().with_revision(revision))
+            .await
+    }
+
+    /// The first key with `prefix`.
+    pub(super) async fn first(&self, prefix: &[u8]) -> Result<Option<KeyValue>, EtcdError> {
+        self.get_first(prefix, GetOptions::new().with_prefix().with_limit(1))
+            .await
+    }
+
+    async fn get_first(&self, key: &[u8], options: GetOptions) -> Result<Option<KeyValue>, EtcdError> {
+        let txn = Txn::new().and_then([TxnOp::get(key, Some(options))]);
+        Ok(
+            match self
+                .transact("read a key", &txn, usize::MAX)
+                .await?
+                .op_responses()
+                .pop()
+            {
+                Some(TxnOpResponse::Get(mut range)) => range.take_kvs().pop(),
+                _ => None,
+            },
+        )
+    }
+
+    /// Writes a marker for the steward that watches this etcd, and removes it again. Returns the marker's revision.
+    pub(super) async fn signal(&self, registry: &Registry, marker: Marker) -> Result<i64, EtcdError> {
+        let key = Marker::key(registry);
+        let put = self
+            .write(&Txn::new().and_then([TxnOp::put(key.clone(), marker.encode(), None)]))
+            .await?;
+        self.write(&Txn::new().and_then([TxnOp::delete(key, None)]))
+            .await?;
+        Ok(put.header().map_or(0, ResponseHeader::revision))
     }
 
     /// The names of all keys with `prefix`.
@@ -230,10 +284,11 @@ impl<'a> LiveKeys<'a> {
         };
         let (guards, writes): (Vec<_>, Vec<_>) = batch.iter().zip(verdicts).filter_map(guarded).unzip();
         let txn = Txn::new().when(guards).and_then(writes);
-        Ok(self
-            .transact("write the keys", &txn, MAX_ANSWER_BYTES)
-            .await?
-            .succeeded())
+        Ok(self.write(&txn).await?.succeeded())
+    }
+
+    pub(super) async fn write(&self, txn: &Txn) -> Result<TxnResponse, EtcdError> {
+        self.transact("write the keys", txn, MAX_ANSWER_BYTES).await
     }
 
     async fn transact(
@@ -247,13 +302,26 @@ impl<'a> LiveKeys<'a> {
             kv.txn(txn.clone()).await
         };
         let request = |client| async move { call_on_keys(name, TXN_TIMEOUT, &client, send).await };
-        self.session.request(request).await
+        self.request(request).await
+    }
+
+    async fn request<T, F>(&self, request: impl Fn(Client) -> F) -> Result<T, EtcdError>
+    where
+        F: Future<Output = Result<T, EtcdError>>,
+    {
+        let deadline = Instant::now() + self.patience;
+        let is_final = |error: &EtcdError| {
+            error.is_refusal_with_quorum() || error.is_answer_too_large() || error.is_compacted()
+        };
+        loop {
+            match self.session.request(&request).await {
+                Err(error) if Instant::now() < deadline && !is_final(&error) => sleep(RETRY_INTERVAL).await,
+                answer => return answer,
+            }
+        }
     }
 }
 
-async fn status(session: &Session) -> Result<StatusResponse, EtcdError> {
-    let ask = session.request(|mut client| async move {
-        call("read the status of etcd", CALL_TIMEOUT, client.status()).await
-    });
-    ask.await
+async fn status(mut client: Client) -> Result<StatusResponse, EtcdError> {
+    call("read the status of etcd", CALL_TIMEOUT, client.status()).await
 }

@@ -12,7 +12,8 @@ use steward_proto::v1::{KeyGroup, RestoreKeysResult};
 
 use crate::volume::replace_file;
 
-const MAX_BYTES: u64 = 1 << 20;
+/// Enough for the names of all objects of a restore.
+const MAX_BYTES: u64 = 32 << 20;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -32,6 +33,7 @@ pub(crate) fn keep(file: &Path, request_id: String, result: &RestoreKeysResult) 
         request_id,
         created: of(&result.created),
         overwritten: of(&result.overwritten),
+        repaired: of(&result.repaired),
         deleted: of(&result.deleted),
         different: of(&result.different),
         leased: of(&result.leased),

@@ -1,33 +1,39 @@
-//! Waits until the backups contain the current state of the running etcd, so that a restore overwrites nothing that
-//! exists only in etcd.
+//! Waits until the backups contain the current state of the running etcd, so that a restore finds the latest deletions, and
+//! overwrites nothing that exists only in etcd.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use etcd_backup::{
     keys::{self, Selection},
     restore::{Backups, RestorePoint, Rules},
 };
+use kube_storage::{Marker, Selector};
+use snapstore::SnapshotStore;
 use tokio::time::{Instant, sleep};
+use tracing::debug;
 
-use super::{deletions::Deletions, error::KeyRestoreError, site::Site, source};
+use super::{KeyRestore, deletions::Deletions, error::KeyRestoreError, live::LiveKeys, site::Site, source};
 use crate::{operations::ProgressReporter, stored_state};
 
 /// Long enough for a change of the backup owner.
 const TIMEOUT: Duration = Duration::from_mins(2);
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Long enough for a steward to store the delta that a [`Marker`] has asked for.
+const FLUSH_TIME: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Site {
     /// Waits until the backups have the keys that this etcd had below `prefix` at `revision`, and returns their timeline.
     /// That is `None` for snapshots that name no timeline.
-    pub async fn wait_until_stored(
+    pub(super) async fn wait_until_stored(
         &self,
         prefix: &[u8],
         revision: i64,
     ) -> Result<Option<String>, KeyRestoreError> {
+        let store = self.store().ok_or(KeyRestoreError::PresentNotStored(revision))?;
         self.flush().await?;
         let (deadline, mut others) = (Instant::now() + TIMEOUT, BTreeSet::new());
         loop {
-            for timeline in self.possible_timelines().await? {
+            for timeline in self.possible_timelines(store).await? {
                 if others.contains(&timeline) {
                     continue;
                 }
@@ -35,7 +41,7 @@ impl Site {
                     timeline: timeline.clone(),
                     ..self.rules(RestorePoint::Revision(revision)).await?
                 };
-                let mut backups = Backups::open(&self.store, rules).await?;
+                let mut backups = Backups::open(store, rules).await?;
                 if backups.last_revision() < revision {
                     continue;
                 }
@@ -51,36 +57,72 @@ impl Site {
         }
     }
 
-    /// Waits until the backups have each deletion of a selected key up to `revision`, and returns their last revision. Unlike
-    /// [`Self::wait_until_stored`], this doesn't wait for the other writes of a busy cluster.
-    pub(super) async fn wait_for_deletions(
+    /// Has the latest writes stored if the backups end before the point of a restore of objects. Without a steward that answers,
+    /// the backups are used as they are, unless they lack a deletion that the restore would have to search for.
+    pub(super) async fn catch_up(
         &self,
-        selection: &Selection,
-        rules: &Rules,
-        revision: i64,
-    ) -> Result<i64, KeyRestoreError> {
-        self.flush().await?;
+        selector: &Selector,
+        restore: &KeyRestore,
+        live: &LiveKeys<'_>,
+    ) -> Result<(), KeyRestoreError> {
+        let Some(store) = self.store() else {
+            return Ok(());
+        };
+        let rules = Rules {
+            timeline: restore.timeline.clone(),
+            ..self.rules(RestorePoint::Latest).await?
+        };
+        let (mut backups, revision) = (Backups::open(store, rules.clone()).await?, live.revision().await?);
+        let end = backups.last_revision();
+        let is_behind = match restore.point {
+            RestorePoint::Latest => true,
+            RestorePoint::Revision(wanted) => end < wanted,
+            RestorePoint::Time(time) => backups.plan().await.is_ok_and(|plan| plan.covered_until() < time),
+            RestorePoint::Snapshot(_) => false,
+        };
+        // Without any snapshot, the reader's refusal is the better error.
+        if !is_behind || !(1..revision).contains(&end) {
+            return Ok(());
+        }
+        if !self.flush().await?
+            && let Err(error) = live.signal(selector.registry(), Marker::Flush).await
+        {
+            debug!(%error, "failed to ask for a delta snapshot");
+        }
+        let filter = selector.clone();
+        let selection = Selection::filtered(selector.registry().prefix(), move |key, _| filter.contains(key));
         let (deadline, progress) = (Instant::now() + TIMEOUT, ProgressReporter::default());
         loop {
-            let end = Backups::open(&self.store, rules.clone()).await?.last_revision();
-            let mut later = Deletions::after(end, selection, self, &progress);
-            // Without any snapshot, the reader's refusal is the better error.
-            later.catch_up(if end > 0 { revision } else { 0 }).await?;
+            let end = last_revision_soon(store, &rules, revision).await?;
+            let mut later = Deletions::after(end, &selection, self, &progress);
+            if restore.point == RestorePoint::Latest {
+                later.catch_up(revision).await?;
+            }
             if later.len() == 0 {
-                return Ok(end);
+                return Ok(());
             } else if Instant::now() > deadline {
                 return Err(KeyRestoreError::PresentNotStored(revision));
             }
-            sleep(POLL_INTERVAL).await;
         }
     }
 
+    /// Whether the backups lack `revision` even after the time that a flush takes.
+    pub(super) async fn lags_behind(&self, revision: i64) -> Result<bool, KeyRestoreError> {
+        let Some(store) = self.store() else {
+            return Ok(false);
+        };
+        Ok(last_revision_soon(store, &self.rules(RestorePoint::Latest).await?, revision).await? < revision)
+    }
+
     /// The timelines that the running etcd may be in. `None` stands for the one that the site's rules choose.
-    async fn possible_timelines(&self) -> Result<Vec<Option<String>>, KeyRestoreError> {
+    async fn possible_timelines(
+        &self,
+        store: &Arc<SnapshotStore>,
+    ) -> Result<Vec<Option<String>>, KeyRestoreError> {
         if self.etcd.member().is_some() {
             return Ok(vec![None]);
         }
-        let all = Backups::open(&self.store, self.rules(RestorePoint::Latest).await?)
+        let all = Backups::open(store, self.rules(RestorePoint::Latest).await?)
             .await?
             .timelines();
         if all.is_empty() {
@@ -105,5 +147,21 @@ impl Site {
             Err(refusal) if refusal.is_permanent() && !refusal.needs_other_spec() => Ok(false),
             Err(refusal) => Err(source::reader_error(refusal)),
         }
+    }
+}
+
+/// The last revision of the backups, as soon as they reach `wanted`, and at the latest after [`FLUSH_TIME`].
+async fn last_revision_soon(
+    store: &Arc<SnapshotStore>,
+    rules: &Rules,
+    wanted: i64,
+) -> Result<i64, KeyRestoreError> {
+    let deadline = Instant::now() + FLUSH_TIME;
+    loop {
+        let end = Backups::open(store, rules.clone()).await?.last_revision();
+        if end >= wanted || Instant::now() > deadline {
+            return Ok(end);
+        }
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -2,14 +2,13 @@
 //! each group, so its size is bounded. This module does no I/O.
 
 use api::v1alpha1 as status;
-use etcd_backup::keys::Printable;
+use etcd_backup::keys::{Printable, Selection};
 use steward_proto::v1::{KeyGroup, KeysPreview, RestoreKeysResult};
 
 use super::{
     cautions::{cautions, is_of_kubernetes},
     limits::database_bytes,
     source::Source,
-    subject::Subject,
     verdict::{Entry, Mode, Verdict},
 };
 
@@ -17,37 +16,18 @@ const MAX_NAMES: usize = 20;
 const MAX_NAME_LENGTH: usize = 256;
 /// Each of these needs a decision, so more of them are named.
 const MAX_PROBLEMS: usize = 200;
-const MAX_PROBLEM_LENGTH: usize = 1024;
 
-#[derive(Debug)]
-pub(super) struct Report<'a> {
-    subject: &'a Subject,
+#[derive(Debug, Default)]
+pub(super) struct Report {
     result: RestoreKeysResult,
     keys: i64,
     growth: u64,
     has_kubernetes_objects: bool,
 }
 
-impl<'a> Report<'a> {
-    pub(super) fn new(subject: &'a Subject) -> Self {
-        Self {
-            subject,
-            result: RestoreKeysResult::default(),
-            keys: 0,
-            growth: 0,
-            has_kubernetes_objects: false,
-        }
-    }
-
+impl Report {
     pub(super) fn add(&mut self, entry: &Entry, verdict: Verdict) {
-        let (key, subject) = (&entry.key, self.subject);
-        let is_written = matches!(
-            verdict,
-            Verdict::Create | Verdict::Created | Verdict::Overwrite { .. } | Verdict::Overwritten
-        );
-        if let Some(id) = subject.object(key).filter(|_| is_written) {
-            *self.result.kinds.entry(id.kind()).or_default() += 1;
-        }
+        let key = &entry.key;
         let group = match verdict {
             Verdict::Create | Verdict::Created => &mut self.result.created,
             Verdict::Overwrite { .. } | Verdict::Overwritten => &mut self.result.overwritten,
@@ -60,7 +40,7 @@ impl<'a> Report<'a> {
         let KeyGroup { count, names } = group.get_or_insert_default();
         *count += 1;
         if names.len() < MAX_NAMES {
-            names.push(name(subject, key));
+            names.push(name(key));
         }
         self.keys += 1;
         if verdict.expected_revision().is_some() {
@@ -85,42 +65,50 @@ impl<'a> Report<'a> {
         self.growth
     }
 
-    pub(super) fn into_result(self, preview: KeysPreview, mode: Mode, source: &Source) -> RestoreKeysResult {
-        let cautions = match self.subject {
-            Subject::Keys(selection) => cautions(selection, mode, self.has_kubernetes_objects),
-            Subject::Objects(_) => Vec::new(),
-        };
-        let warnings = cautions
-            .iter()
-            .chain(&source.warnings)
-            .take(status::RestoreKeysResult::MAX_WARNINGS);
-        let problems = source.plan.as_ref().map(|plan| KeyGroup {
-            count: plan.problems.len().try_into().unwrap_or(i64::MAX),
-            names: plan
-                .problems
-                .iter()
-                .take(MAX_PROBLEMS)
-                .map(|text| cut(&terminal::escape_line(text), MAX_PROBLEM_LENGTH))
-                .collect(),
-        });
+    pub(super) fn into_result(
+        self,
+        preview: KeysPreview,
+        selection: &Selection,
+        mode: Mode,
+        source: &Source,
+    ) -> RestoreKeysResult {
+        let cautions = cautions(selection, mode, self.has_kubernetes_objects);
         RestoreKeysResult {
             preview: Some(preview),
-            warnings: warnings
-                .map(|warning| cut(warning, status::RestoreKeysResult::MAX_WARNING_LENGTH))
-                .collect(),
-            problems,
+            warnings: bounded_warnings(&[cautions, source.warnings.clone()].concat()),
             ..self.result
         }
     }
 }
 
-/// The name of a key or its object, escaped and shortened so that it fits into a report.
-pub(super) fn name(subject: &Subject, key: &[u8]) -> String {
-    let object = subject.object(key).map(|id| id.to_string());
-    cut(
-        &Printable(object.as_ref().map_or(key, String::as_bytes)).to_string(),
-        MAX_NAME_LENGTH,
-    )
+/// As many warnings as fit into the status of a task.
+pub(super) fn bounded_warnings(warnings: &[String]) -> Vec<String> {
+    let first = warnings.iter().take(status::RestoreKeysResult::MAX_WARNINGS);
+    first
+        .map(|warning| cut(warning, status::RestoreKeysResult::MAX_WARNING_LENGTH))
+        .collect()
+}
+
+/// Keeps the first names of each group, so that the result fits into a response. A restore of objects names them all.
+pub(crate) fn shorten(result: &mut RestoreKeysResult) {
+    let RestoreKeysResult {
+        created,
+        overwritten,
+        repaired,
+        identical,
+        different,
+        problems,
+        ..
+    } = result;
+    let groups = [created, overwritten, repaired, identical, different].map(|group| (group, MAX_NAMES));
+    for (group, most) in groups.into_iter().chain([(problems, MAX_PROBLEMS)]) {
+        group.iter_mut().for_each(|group| group.names.truncate(most));
+    }
+}
+
+/// The name of a key, escaped and shortened so that it fits into a report.
+pub(super) fn name(key: &[u8]) -> String {
+    cut(&Printable(key).to_string(), MAX_NAME_LENGTH)
 }
 
 fn cut(text: &str, max_bytes: usize) -> String {
@@ -139,12 +127,6 @@ mod tests {
 
     #[test]
     fn names_are_escaped_and_cut_off() {
-        let name = |key| {
-            name(
-                &Subject::Keys(etcd_backup::keys::Selection::Prefix(Vec::new())),
-                key,
-            )
-        };
         assert_eq!(name(b"/a\x1b[2J\xff"), r"/a\x1b[2J\xff");
         let long = name(&[0; 1000]);
         assert_eq!((long.len(), long.ends_with('…')), (256, true));

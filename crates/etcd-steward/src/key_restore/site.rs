@@ -6,7 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use etcd_backup::restore::{Purpose, RestorePoint, Rules};
+use etcd_backup::{
+    cli::KeySource,
+    restore::{Purpose, RestorePoint, Rules},
+};
 use snapstore::{SnapshotKind, SnapshotStore};
 
 use super::limits::Limits;
@@ -21,7 +24,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct Site {
     pub(super) etcd: Target,
-    pub(super) store: Arc<SnapshotStore>,
+    pub(super) source: KeySource,
     pub(super) limits: Limits,
     /// The folder for temporary files.
     pub(super) temp: PathBuf,
@@ -34,20 +37,28 @@ impl Site {
     pub fn of_member(context: MemberContext, backups: BackupHandle, limits: Limits) -> Self {
         Self {
             etcd: (&context.connector).into(),
-            store: Arc::clone(&backups.store),
+            source: KeySource::Store(Arc::clone(&backups.store)),
             limits,
             temp: context.volume.clone(),
             member: Some((Box::new(context), backups)),
         }
     }
 
-    pub fn of_command(etcd: Target, store: Arc<SnapshotStore>, limits: Limits, temp: &Path) -> Self {
+    pub fn of_command(etcd: Target, source: KeySource, limits: Limits, temp: &Path) -> Self {
         Self {
             etcd,
-            store,
+            source,
             limits,
             temp: temp.to_owned(),
             member: None,
+        }
+    }
+
+    /// `None` if the keys come from a file.
+    pub fn store(&self) -> Option<&Arc<SnapshotStore>> {
+        match &self.source {
+            KeySource::Store(store) => Some(store),
+            KeySource::File(_) => None,
         }
     }
 

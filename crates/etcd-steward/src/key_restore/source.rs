@@ -3,10 +3,11 @@
 use std::{io, ops::ControlFlow, sync::Arc};
 
 use etcd_backup::{
+    cli::KeySource,
     keys::{self, Keys, Query, Selection},
-    restore::{Backups, Refusal, Rules},
+    restore::{Backups, Refusal, RestorePoint, Rules},
 };
-use kube_storage::undelete::Plan;
+use etcd_storage::object::RestoreTarget;
 use sha2::{Digest as _, Sha256};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -16,7 +17,6 @@ use super::{
     error::KeyRestoreError,
     limits::Limits,
     site::Site,
-    subject::Subject,
     verdict::{Entry, Mode},
 };
 use crate::{operations::ProgressReporter, volume};
@@ -26,11 +26,9 @@ pub(super) struct Source {
     keys: Option<Keys>,
     /// The key that didn't fit into the last batch.
     next: Option<Entry>,
-    /// The revision to which the restore point was resolved. For deleted objects, the last one that was searched.
+    /// The revision to which the restore point was resolved.
     pub(super) revision: i64,
     pub(super) warnings: Vec<String>,
-    /// For objects: which of them are written when.
-    pub(super) plan: Option<Arc<Plan>>,
     /// A digest of the timeline, and of the names and revisions of all keys that were read.
     hasher: Sha256,
 }
@@ -53,7 +51,23 @@ impl Found {
     ) -> Result<Self, KeyRestoreError> {
         let point = rules.point.clone();
         let (query, _stop_on_drop) = query(site, selection.clone(), progress);
-        let mut backups = Backups::open(&site.store, rules).await?;
+        let store = match &site.source {
+            KeySource::Store(store) => store,
+            KeySource::File(file) => {
+                let target = match point {
+                    RestorePoint::Revision(revision) => RestoreTarget::Revision(revision),
+                    _ => RestoreTarget::Latest,
+                };
+                let keys = file.state(&query, target).await.map_err(Box::new)?;
+                return Ok(Self {
+                    revision: keys.revision(),
+                    timeline: None,
+                    warnings: Vec::new(),
+                    keys,
+                });
+            }
+        };
+        let mut backups = Backups::open(store, rules).await?;
         let (plan, keys) = keys::at(&mut backups, &query).await.map_err(reader_error)?;
         Ok(Self {
             warnings: keys::caveats(&backups, &point, &plan, keys.revision()),
@@ -85,28 +99,19 @@ impl Source {
             next: None,
             revision: found.revision,
             warnings: found.warnings,
-            plan: None,
             hasher,
         })
     }
 
-    /// Keeps only the keys that the plan has a place for, in its order.
-    pub(super) async fn follow(&mut self, plan: Plan, query: Query) -> Result<(), KeyRestoreError> {
-        let keys = self.take_keys()?;
-        self.warnings.extend_from_slice(&plan.warnings);
-        let plan = Arc::clone(self.plan.insert(Arc::new(plan)));
-        let rearranged = spawn_blocking(move || {
-            keys.rearrange(&query.options, |key| Some(plan.places.get(key)?.position))
-        });
-        let rearranged = rearranged.await.map_err(io::Error::from)?;
-        self.keys = Some(rearranged.map_err(|error| reader_error(error.into()))?);
-        Ok(())
-    }
-
     /// Ties a consent to these keys of this timeline, and to the settings that they were shown with.
-    pub(super) fn digest(&self, subject: &Subject, mode: Mode) -> String {
+    pub(super) fn digest(&self, selection: &Selection, mode: Mode) -> String {
+        let suffix: &[u8] = if matches!(selection, Selection::Key(_)) {
+            b"\0single"
+        } else {
+            b""
+        };
         let mut hasher = self.hasher.clone();
-        hash(&mut hasher, &subject.fingerprint(), mode as i64);
+        hash(&mut hasher, &[selection.prefix(), suffix].concat(), mode as i64);
         hex::encode(hasher.finalize())
     }
 
@@ -116,16 +121,14 @@ impl Source {
 
     /// The next keys for one transaction, or a single one that is larger. `None` after the last.
     pub(super) async fn next_batch(&mut self, limits: Limits) -> io::Result<Option<Vec<Entry>>> {
-        let (mut keys, plan) = (self.take_keys()?, self.plan.clone());
+        let mut keys = self.take_keys()?;
         let mut batch = Batch::default();
         if let Some(entry) = self.next.take() {
             batch.push(entry);
         }
         let read = spawn_blocking(move || {
             while let Some((key, version)) = keys.next().transpose()? {
-                let place = plan.as_ref().and_then(|plan| plan.places.get(&key).copied());
                 let entry = Entry {
-                    place: place.unwrap_or_default(),
                     key,
                     stored: Some(version),
                 };
@@ -147,7 +150,7 @@ impl Source {
     }
 }
 
-fn hash(hasher: &mut Sha256, bytes: &[u8], number: i64) {
+pub(super) fn hash(hasher: &mut Sha256, bytes: &[u8], number: i64) {
     hasher.update((bytes.len() as u64).to_be_bytes());
     hasher.update(bytes);
     hasher.update(number.to_be_bytes());

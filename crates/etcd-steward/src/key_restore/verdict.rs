@@ -1,7 +1,6 @@
 //! Decides what happens to one key, given its state in the backups and in the cluster. This module does no I/O.
 
 use etcd_backup::keys::Version;
-use kube_storage::undelete::Place;
 
 /// The bytes of protobuf tags, lengths and the revision in one comparison and one put.
 const OPERATION_OVERHEAD: usize = 40;
@@ -11,8 +10,6 @@ pub(super) struct Entry {
     pub(super) key: Vec<u8>,
     /// The key as the backups have it. `None` if it didn't exist at the point.
     pub(super) stored: Option<Version>,
-    /// Differs only between the keys of objects.
-    pub(super) place: Place,
 }
 
 impl Entry {

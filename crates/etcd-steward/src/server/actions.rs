@@ -14,7 +14,7 @@ use super::{Api, error::ApiError, recovery::restore_point};
 use crate::{
     backup::OfflineSnapshots,
     backup_handle::{BackupHandle, SnapshotMarks},
-    key_restore::{KeyRestore, Limits, Mode, ReadKeys, Site, Subject, names},
+    key_restore::{KeyRestore, Limits, Mode, Objects, ReadKeys, Site, Subject, names, shorten},
     maintenance::{MaintenanceError, Selection, Threshold},
     member::rewind,
     operations::{OperationFailure, OperationRequest},
@@ -200,10 +200,11 @@ impl Api {
         let (file, request_id) = (self.key_names.clone(), wanted.request_id.clone());
         let operation = self.operations.start(&request, |progress| async move {
             let result = Box::pin(restore.run(&mut ReadKeys::default(), &progress)).await;
-            let result = result.map_err(|error| OperationFailure::from(&error))?;
+            let mut result = result.map_err(|error| OperationFailure::from(&error))?;
             if let Err(error) = names::keep(&file, request_id, &result) {
                 tracing::warn!(%error, "failed to save the names of the keys for druidctl");
             }
+            shorten(&mut result);
             Ok(operation::Result::RestoreKeys(Box::new(result)))
         });
         Ok(operation?)
@@ -344,8 +345,12 @@ fn restored_subject(wanted: &RestoreKeysRequest) -> Result<Subject, ApiError> {
         name => Scope::Namespace(name.to_owned()),
     };
     let registry = Registry::new(objects.etcd_prefix.as_deref().unwrap_or(Registry::DEFAULT_PREFIX));
-    let selector = Selector::new(registry, scope, &objects.select);
-    selector
-        .map(Subject::Objects)
-        .map_err(|error| invalid("objects", error.to_string()))
+    let selector = Selector::new(registry, scope, &objects.select).and_then(|selector| {
+        selector.with_filter(objects.label_selector.as_deref(), objects.helm_release.as_deref())
+    });
+    Ok(Subject::Objects(Objects {
+        selector: selector.map_err(|error| invalid("objects", error.to_string()))?,
+        is_partial: objects.partial,
+        known_keys: objects.known_keys.clone(),
+    }))
 }

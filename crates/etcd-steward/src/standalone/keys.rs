@@ -5,7 +5,10 @@ mod report;
 use std::{env, io, path::PathBuf, process::ExitCode};
 
 use etcd_backup::{
-    cli::{self, CliError, CommonArgs, EtcdArgs, Exit, Interrupt, KeysVerb, ObjectsVerb, SelectorArgs},
+    cli::{
+        self, CliError, CommonArgs, EtcdArgs, Exit, Interrupt, KeySource, KeysVerb, ObjectsVerb,
+        SelectorArgs, SnapshotFile,
+    },
     keys,
     restore::RestorePoint,
 };
@@ -18,7 +21,7 @@ use self::report::{KeysReport, note, prompt};
 use super::{failed, reach};
 use crate::{
     etcd::target::Target,
-    key_restore::{KeyRestore, KeyRestoreError, Limits, Mode, ReadKeys, Site, Subject},
+    key_restore::{KeyRestore, KeyRestoreError, Limits, Mode, Objects, ReadKeys, Site, Subject},
     operations::ProgressReporter,
 };
 
@@ -48,8 +51,8 @@ pub struct KeysArgs {
     #[arg(long)]
     single: bool,
     /// The state to take the keys from: a time like "10m ago", a revision, or the name of a snapshot.
-    #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Point,
+    #[arg(long, value_name = "POINT", value_parser = time_flags::point, required_unless_present = "db")]
+    at: Option<Point>,
     /// Restore the exact state of the prefix: overwrite changed keys, and delete keys that were created later.
     #[arg(long)]
     exact: bool,
@@ -61,10 +64,22 @@ pub struct KeysArgs {
 pub struct ObjectsArgs {
     #[command(flatten)]
     objects: SelectorArgs,
+    /// Only the objects with these labels, as for kubectl: app=web.
+    #[arg(short = 'l', long = "selector", value_name = "LABELS")]
+    labels: Option<String>,
+    /// The objects and the records of this Helm release in the namespace, including those outside of it.
+    #[arg(long, value_name = "NAME")]
+    release: Option<String>,
     /// The state to take the objects from: a time like "10m ago", a revision, or the name of a snapshot. By
-    /// default, each object is restored as it was just before its last deletion began.
+    /// default, the moment before the accident that has deleted them.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
     at: Option<Point>,
+    /// Write the other objects if some can't be restored. The command still fails.
+    #[arg(long)]
+    partial: bool,
+    /// An encryption key that the API server still has, although no object uses it, as a refusal names it.
+    #[arg(long = "known-key", value_name = "KEY")]
+    known_keys: Vec<String>,
     #[command(flatten)]
     restore: Args,
 }
@@ -87,6 +102,9 @@ struct Args {
     etcd: EtcdArgs,
     #[command(flatten)]
     common: CommonArgs,
+    /// Read a full snapshot from this file instead of a store. Without --at, its last state is restored.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["provider", "timeline"])]
+    db: Option<PathBuf>,
     /// Folder for the uncompressed full snapshot and the selected keys.
     #[arg(long, value_name = "FOLDER", default_value_os_t = env::temp_dir())]
     temp_dir: PathBuf,
@@ -106,7 +124,7 @@ pub async fn run(verb: Verb) -> ExitCode {
         Verb::Read(verb) => cli::run(cli::Command::Keys(verb)).await,
         Verb::Restore(args) => {
             let subject = Subject::Keys(keys::selection(&args.prefix, args.single));
-            let work = restore(&args.restore, subject, args.at.into(), args.exact);
+            let work = restore(&args.restore, subject, args.at.as_ref(), args.exact);
             run_restore(&args.restore, work).await
         }
     }
@@ -118,9 +136,14 @@ pub async fn run_for_objects(verb: VerbForObjects) -> ExitCode {
         VerbForObjects::Restore(args) => {
             let work = async {
                 // A name must not overwrite its namesakes in other namespaces unless the user has asked for all.
-                let subject = Subject::Objects(args.objects.selector(Scope::NoNamespace)?);
-                let point = args.at.clone().map_or_default(RestorePoint::from);
-                restore(&args.restore, subject, point, false).await
+                let selector = args.objects.selector(Scope::NoNamespace)?;
+                let selector = selector.with_filter(args.labels.as_deref(), args.release.as_deref());
+                let objects = Objects {
+                    selector: selector.map_err(|error| CliError::Usage(error.to_string()))?,
+                    is_partial: args.partial,
+                    known_keys: args.known_keys.clone(),
+                };
+                restore(&args.restore, Subject::Objects(objects), args.at.as_ref(), false).await
             };
             run_restore(&args.restore, work).await
         }
@@ -135,10 +158,13 @@ async fn run_restore(args: &Args, work: impl Future<Output = Result<Exit, CliErr
 async fn restore(
     args: &Args,
     subject: Subject,
-    point: RestorePoint,
+    point: Option<&Point>,
     is_exact: bool,
 ) -> Result<Exit, CliError> {
-    let store = args.common.store.open()?;
+    let source = KeySource::open(&args.common.store, args.db.as_deref())?;
+    if args.db.is_some() {
+        SnapshotFile::target(point)?;
+    }
     let (endpoints, answer) = reach(&args.etcd).await?;
     let url = endpoints.chosen().url.clone();
     let limits = Limits::new(
@@ -147,9 +173,9 @@ async fn restore(
         args.max_request_bytes,
     );
     let mut restore = KeyRestore {
-        site: Site::of_command(Target::Endpoints(endpoints), store, limits, &args.temp_dir),
+        site: Site::of_command(Target::Endpoints(endpoints), source, limits, &args.temp_dir),
         subject,
-        point,
+        point: point.cloned().map_or_default(RestorePoint::from),
         timeline: args.timeline.clone(),
         mode: Mode::of_flags(args.overwrite, is_exact),
         consent: None,
@@ -157,36 +183,31 @@ async fn restore(
     };
     let mut read = ReadKeys::default();
     let looked = attempt(&restore, &mut read).await?;
-    let preview = KeysReport::new(&looked, &restore, false);
-    if args.dry_run || preview.changes() == 0 {
+    let preview = KeysReport::new(&looked, &restore);
+    if args.dry_run || preview.changes() == 0 || preview.is_refused() {
         args.common.output.print(&preview)?;
-        return Ok(Exit::Done);
+        return preview
+            .failure()
+            .map_or(Ok(Exit::Done), |failure| Err(failed(failure)));
     }
     preview.show_for_consent(&url);
     if !args.yes {
         confirm(if preview.loses_values() { "overwrite" } else { "y" }).await?;
     }
     let mut undo = None;
-    if is_exact || preview.loses_values() {
+    if (is_exact || preview.loses_values()) && restore.site.store().is_some() {
         note("checking that the backups contain the values that will be overwritten or deleted");
-        let stored = restore
-            .site
-            .wait_until_stored(restore.subject.prefix(), preview.cluster_revision);
-        let timeline = Box::pin(stored).await.map_err(explained)?;
+        let timeline = Box::pin(restore.save_present(preview.cluster_revision))
+            .await
+            .map_err(explained)?;
         // The user must learn how to undo the restore, even if the command is interrupted.
         note(undo.insert(preview.undo(timeline.as_deref())));
     }
     restore.consent = looked.preview;
-    let mut done = KeysReport::new(&attempt(&restore, &mut read).await?, &restore, true);
-    done.undo = undo;
+    let done = KeysReport::new(&attempt(&restore, &mut read).await?, &restore).after(preview, undo);
     args.common.output.print(&done)?;
-    if done.is_inexact() {
-        return Err(failed(
-            "clients have changed keys after the preview, so the keys under the prefix don't match the \
-             restore point exactly: stop the clients, and run the command again",
-        ));
-    }
-    Ok(Exit::Done)
+    done.failure()
+        .map_or(Ok(Exit::Done), |failure| Err(failed(failure)))
 }
 
 async fn attempt(restore: &KeyRestore, read: &mut ReadKeys) -> Result<RestoreKeysResult, CliError> {
@@ -198,6 +219,7 @@ async fn attempt(restore: &KeyRestore, read: &mut ReadKeys) -> Result<RestoreKey
 fn explained(error: KeyRestoreError) -> CliError {
     match error {
         KeyRestoreError::Backups(refusal) => (*refusal).into(),
+        KeyRestoreError::File(error) => *error,
         KeyRestoreError::QuotaTooSmall { size, quota } => failed(format!(
             "with the restored keys, the database would grow to {} MiB, which leaves other clients too \
              little of the quota of {} MiB: pass etcd's actual quota with --quota, compact and defragment, \
@@ -217,12 +239,16 @@ fn explained(error: KeyRestoreError) -> CliError {
             "the namespace {name} doesn't exist, so nothing was written: restore namespace/{name} with all its objects, or create it"
         )),
         KeyRestoreError::Obstacle(Obstacle::TerminatingNamespace(name)) => failed(format!(
-            "the namespace {name} is terminating, so Kubernetes would delete the objects again: wait until it is gone, or restore \
-             namespace/{name} with --overwrite"
+            "the namespace {name} is terminating, so Kubernetes would delete the objects again: restore namespace/{name} \
+             with all its objects"
         )),
-        KeyRestoreError::Obstacle(Obstacle::BlockedNamespace { name, cause }) => failed(format!(
-            "the namespace {name} can't be restored, so nothing was written: {cause}"
-        )),
+        KeyRestoreError::Obstacle(Obstacle::SeveralAccidents(accidents)) => {
+            failed(report::choices(&accidents))
+        }
+        KeyRestoreError::LeftOut(ref problems) => {
+            problems.iter().for_each(|problem| note(&problem.to_string()));
+            failed(error)
+        }
         error => failed(error),
     }
 }

@@ -116,12 +116,6 @@ impl<V: Summary> Sorted<V> {
         Ok(())
     }
 
-    /// Adds the entries of another map, and goes back to the first key.
-    pub(super) fn merge(&mut self, newer: Self) -> io::Result<()> {
-        self.runs.extend(newer.runs);
-        self.rewind()
-    }
-
     fn merge_next(&mut self) -> io::Result<Option<(Vec<u8>, V)>> {
         let Some(Reverse((key, index))) = self.heads.pop() else {
             return Ok(None);

@@ -1,6 +1,6 @@
 //! The keys at a point, and how those at two points differ.
 
-use std::{cmp::Ordering, fmt, io, iter};
+use std::{cmp::Ordering, collections::HashMap, fmt, fs::File, io, iter, os::unix::fs::FileExt as _};
 
 use super::{
     Options,
@@ -81,33 +81,26 @@ fn live(version: Option<Version>) -> Option<Version> {
     version.filter(|version| !version.is_deletion)
 }
 
-/// Also returns the revisions of the two points, and that up to which the base is compacted.
+/// Also returns the revisions of the two points.
 fn last_changes(
     chain: &Chain,
     points: [RestoreTarget; 2],
     options: &Options,
     on_progress: OnProgress<'_>,
-) -> Result<(Sorted<LastChanges>, [i64; 2], i64), Error> {
+) -> Result<(Sorted<LastChanges>, [i64; 2]), Error> {
     let scratch = Scratch::new(options);
     let mut map = SpillMap::new(&scratch);
     let scanned = scratch.scan(chain, points, on_progress, |change| {
         map.append(change.record.key, LastChanges::of(&change))
     })?;
-    Ok((
-        map.into_sorted()?,
-        [scanned.mark, scanned.revision],
-        scanned.base.info.compact_revision(),
-    ))
+    Ok((map.into_sorted()?, [scanned.mark, scanned.revision]))
 }
 
-/// The keys that exist at a revision, in ascending order unless they were [rearranged](Keys::rearrange).
+/// The keys that exist at a revision, in ascending order.
 #[derive(Debug)]
 pub struct Keys {
     sorted: Sorted<LastChanges>,
-    /// The bytes before each key in `sorted`, which give its position.
-    position_bytes: usize,
     revision: i64,
-    compact_revision: i64,
 }
 
 /// The selected keys as a restore to `target` has them.
@@ -117,14 +110,8 @@ pub fn state(
     options: &Options,
     on_progress: OnProgress<'_>,
 ) -> Result<Keys, Error> {
-    let (sorted, [_, revision], compact_revision) =
-        last_changes(chain, [RestoreTarget::Latest, target], options, on_progress)?;
-    Ok(Keys {
-        sorted,
-        position_bytes: 0,
-        revision,
-        compact_revision,
-    })
+    let (sorted, [_, revision]) = last_changes(chain, [RestoreTarget::Latest, target], options, on_progress)?;
+    Ok(Keys { sorted, revision })
 }
 
 impl Keys {
@@ -132,46 +119,33 @@ impl Keys {
         self.revision
     }
 
-    /// The earliest revision whose state the chain had in full.
-    pub fn compact_revision(&self) -> i64 {
-        self.compact_revision
-    }
-
     /// Goes back to the first key.
     pub fn rewind(&mut self) -> io::Result<()> {
         self.sorted.rewind()
     }
 
-    /// Adds other keys, which were read at an earlier revision, and goes back to the first key.
-    pub fn merge(&mut self, others: Self) -> io::Result<()> {
-        self.sorted.merge(others.sorted)
-    }
-
-    /// Keeps the keys that have a position, in the order of their positions.
-    pub fn rearrange(
+    /// Copies the values of the wanted keys, which have about so many `bytes`, so that they can be read in any order.
+    pub fn keep(
         mut self,
         options: &Options,
-        position: impl Fn(&[u8]) -> Option<u64>,
-    ) -> Result<Self, Error> {
+        bytes: u64,
+        mut is_wanted: impl FnMut(&[u8], &Version) -> bool,
+    ) -> Result<Values, Error> {
         let scratch = Scratch::new(options);
-        let mut map = SpillMap::new(&scratch);
-        self.rewind().map_err(scratch.error())?;
-        for entry in &mut self {
-            let (key, version) = entry.map_err(scratch.error())?;
-            if let Some(position) = position(&key) {
-                let (earlier, later) = (Some(version), None);
-                map.append(
-                    &[&position.to_be_bytes(), &key[..]].concat(),
-                    LastChanges { earlier, later },
-                )
-                .map_err(scratch.error())?;
+        let mut copy = || {
+            let (file, mut places, mut end) = (scratch.file(bytes)?, HashMap::new(), 0);
+            self.rewind()?;
+            for entry in &mut self {
+                let (key, version) = entry?;
+                if is_wanted(&key, &version) {
+                    file.write_all_at(&version.value, end)?;
+                    places.insert(key, (end, version.value.len()));
+                    end += version.value.len() as u64;
+                }
             }
-        }
-        Ok(Self {
-            sorted: map.into_sorted()?,
-            position_bytes: size_of::<u64>(),
-            ..self
-        })
+            Ok(Values { file, places })
+        };
+        copy().map_err(scratch.error())
     }
 }
 
@@ -179,11 +153,33 @@ impl Iterator for Keys {
     type Item = io::Result<(Vec<u8>, Version)>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let of_entry = |(mut key, last): (Vec<u8>, LastChanges)| {
-            key.drain(..self.position_bytes);
-            Some((key, live(last.earlier)?))
-        };
+        let of_entry = |(key, last): (Vec<u8>, LastChanges)| Some((key, live(last.earlier)?));
         self.sorted.find_map(|entry| entry.map(of_entry).transpose())
+    }
+}
+
+/// The values of some keys, in a temporary file.
+#[derive(Debug)]
+pub struct Values {
+    file: File,
+    /// The offset and the length of each value.
+    places: HashMap<Vec<u8>, (u64, usize)>,
+}
+
+impl Values {
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.places.keys().map(Vec::as_slice)
+    }
+
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.places.contains_key(key)
+    }
+
+    pub fn get(&self, key: &[u8]) -> io::Result<Vec<u8>> {
+        let (offset, length) = self.places.get(key).ok_or(io::ErrorKind::NotFound)?;
+        let mut value = vec![0; *length];
+        self.file.read_exact_at(&mut value, *offset)?;
+        Ok(value)
     }
 }
 
@@ -210,7 +206,7 @@ pub fn differences(
     options: &Options,
     on_progress: OnProgress<'_>,
 ) -> Result<Differences, Error> {
-    let (sorted, revisions, _) = last_changes(chain, [from, to], options, on_progress)?;
+    let (sorted, revisions) = last_changes(chain, [from, to], options, on_progress)?;
     let changed = sorted.filter(|entry| !matches!(entry, Ok((_, LastChanges { later: None, .. }))));
     let candidates = changed.map(|entry| {
         entry.map(|(key, last)| Difference {

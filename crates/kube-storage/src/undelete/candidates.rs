@@ -1,115 +1,221 @@
-//! What is known about the objects in the backups, and about their counterparts in the running cluster.
+//! The objects of the restored moment that a restore considers: the selected ones, and all that belongs to them.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use jiff::Timestamp;
 
-use super::{MAX_OBJECTS, Obstacle, facts::Facts};
+use super::{
+    MAX_OBJECTS, Obstacle,
+    cluster::Stored,
+    facts::{self, Facts, Life, Tie},
+};
 use crate::{
-    id::ObjectId,
+    id::{LEASES, NAMESPACES, ObjectId},
     selector::{Match, Selector},
     value::Metadata,
 };
 
-#[derive(Debug)]
-pub(super) struct Candidate {
-    /// `None` if the value can't be read.
-    pub(super) facts: Option<Facts>,
-    /// `None` for the definition or a dependent of a selected object.
-    pub(super) by: Option<Match>,
-    pub(super) bytes: usize,
+/// Why an object is considered. The most explicit reason is the greatest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    /// The CustomResourceDefinition of another candidate. Its other objects don't come with it.
+    Definition,
+    /// It is unreadable, and may be selected or be a dependent.
+    Suspect,
+    Dependent,
+    Selected(Match),
 }
 
-/// The selected objects as the backups have them.
+#[derive(Debug)]
+pub(super) struct Candidate {
+    pub(super) facts: Facts,
+    pub(super) role: Role,
+    pub(super) create_revision: i64,
+    pub(super) has_lease: bool,
+}
+
+impl Candidate {
+    pub(super) fn is_named(&self) -> bool {
+        self.role == Role::Selected(Match::Name)
+    }
+}
+
+/// What has happened from the restored moment to the end of the accident.
+#[derive(Debug, Default)]
+pub struct Impact {
+    /// The keys that were deleted, or were updated with an unreadable value.
+    keys: HashSet<Vec<u8>>,
+    pub(super) last_revision: i64,
+}
+
+impl Impact {
+    /// Takes a put, or without a value a deletion.
+    pub fn add(&mut self, key: &[u8], value: Option<&[u8]>, revision: i64) {
+        self.last_revision = self.last_revision.max(revision);
+        if value.is_none_or(|value| Metadata::decode(value).is_err()) {
+            self.keys.insert(key.to_vec());
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct Candidates {
     pub(super) selector: Selector,
     pub(super) objects: BTreeMap<ObjectId, Candidate>,
-    pub(super) needed_definitions: BTreeSet<ObjectId>,
-    uids: HashSet<String>,
-}
-
-/// What the running cluster has of the objects that [`Candidates::related`] names.
-#[derive(Debug, Default)]
-pub struct Cluster {
-    /// All its CustomResourceDefinitions.
-    pub definitions: Vec<ObjectId>,
-    pub(super) objects: HashMap<ObjectId, Option<Facts>>,
-    /// The Service that has each address.
-    pub(super) addresses: HashMap<String, ObjectId>,
-}
-
-impl Cluster {
-    pub fn add(&mut self, id: ObjectId, value: &[u8]) {
-        let facts = Facts::of(&id, value);
-        let addresses = facts.iter().flat_map(Facts::addresses);
-        self.addresses
-            .extend(addresses.map(|address| (address.clone(), id.clone())));
-        self.objects.insert(id, facts);
-    }
+    pub(super) definitions: BTreeSet<ObjectId>,
+    /// All Namespaces of the moment. An aggregated API server has none below its prefix.
+    pub(super) namespaces: HashSet<ObjectId>,
+    /// The Leases of the API servers.
+    pub(super) api_servers: BTreeMap<ObjectId, Facts>,
+    offers: HashSet<Tie>,
+    /// `None` if the user has chosen the moment, or if the accident goes on.
+    pub(super) impact: Option<Impact>,
+    has_grown: bool,
 }
 
 impl Candidates {
-    pub fn new(selector: Selector) -> Self {
+    pub fn new(selector: Selector, impact: Option<Impact>) -> Self {
         Self {
             selector,
             objects: BTreeMap::new(),
-            needed_definitions: BTreeSet::new(),
-            uids: HashSet::new(),
+            definitions: BTreeSet::new(),
+            namespaces: HashSet::new(),
+            api_servers: BTreeMap::new(),
+            offers: HashSet::new(),
+            impact,
+            has_grown: true,
         }
     }
 
-    /// Takes a key if it is selected, or is the definition or a dependent of an object that was taken before. So offer all keys
-    /// again until [`Self::len`] stays the same.
-    pub fn offer(&mut self, key: &[u8], value: &[u8]) -> Result<(), Obstacle> {
-        let id = self.selector.registry().id(key);
-        let Some(id) = id.filter(|id| !self.objects.contains_key(id)) else {
+    /// Whether a key is to be [offered](Self::offer).
+    pub fn concerns(selector: &Selector, key: &[u8]) -> bool {
+        let id = selector.registry().id(key);
+        selector.contains(key) || id.is_some_and(|id| !id.is_noise() || is_api_server(&id))
+    }
+
+    /// Whether all keys are to be offered again, because the last pass has found parents.
+    pub fn needs_pass(&mut self) -> bool {
+        std::mem::take(&mut self.has_grown)
+    }
+
+    pub fn offer(&mut self, stored: Stored<'_>) -> Result<(), Obstacle> {
+        let Some(id) = self.selector.registry().id(stored.key) else {
             return Ok(());
         };
-        let by = self.selector.matches(&id);
-        let has_taken_owner = |metadata: Metadata| {
-            metadata
-                .owner_references
-                .iter()
-                .any(|owner| self.uids.contains(&owner.uid))
-        };
-        let is_dependent =
-            || self.selector.may_be_dependent(&id) && Metadata::decode(value).is_ok_and(has_taken_owner);
-        if by.is_some() || self.needed_definitions.contains(&id) || is_dependent() {
-            let (facts, bytes) = (Facts::of(&id, value), value.len());
-            self.uids
-                .extend(facts.iter().map(|facts| facts.metadata.uid.clone()));
-            self.needed_definitions.extend(id.definition());
-            self.objects.insert(id, Candidate { facts, by, bytes });
+        let known = self.objects.get(&id).map(|object| object.role);
+        if known >= Some(Role::Dependent) {
+            return Ok(());
+        } else if id.folder == NAMESPACES {
+            self.namespaces.insert(id.clone());
+        } else if is_api_server(&id) {
+            self.api_servers.insert(id.clone(), Facts::of(&id, stored.value));
         }
+        let Some(role) = self.role(&id, stored).filter(|role| known < Some(*role)) else {
+            return Ok(());
+        };
+        let facts = Facts::of(&id, stored.value);
+        let before = (self.offers.len(), self.definitions.len());
+        self.offers
+            .extend(facts.offers.iter().filter(|_| role >= Role::Dependent).cloned());
+        self.definitions.extend(id.definition());
+        self.has_grown |= before != (self.offers.len(), self.definitions.len());
+        let candidate = Candidate {
+            facts,
+            role,
+            create_revision: stored.create_revision,
+            has_lease: stored.has_lease,
+        };
+        self.objects.insert(id, candidate);
         if self.objects.len() > MAX_OBJECTS {
             return Err(Obstacle::TooManyObjects);
         }
         Ok(())
     }
 
-    pub fn len(&self) -> usize {
-        self.objects.len()
-    }
-
-    /// The names in the arguments that no object has.
-    pub fn unmatched(&self) -> Vec<String> {
-        self.selector.unmatched(&self.objects.keys())
+    fn role(&self, id: &ObjectId, stored: Stored<'_>) -> Option<Role> {
+        let metadata = Metadata::decode(stored.value).ok();
+        let metadata = metadata.as_ref();
+        let selected = self
+            .selector
+            .matches(id)
+            .and_then(|by| match self.selector.accepts(id, metadata) {
+                Some(is_accepted) => is_accepted.then_some(Role::Selected(by)),
+                None => Some(Role::Suspect),
+            });
+        let ties = facts::ties(id, metadata);
+        let tied = ties
+            .iter()
+            .filter(|tie| !id.is_noise() && self.offers.contains(tie))
+            .map(|tie| match tie {
+                Tie::Possible(_) => Role::Suspect,
+                _ => Role::Dependent,
+            });
+        let is_hit = || {
+            self.impact
+                .as_ref()
+                .is_none_or(|impact| impact.keys.contains(stored.key))
+        };
+        let roles = selected
+            .into_iter()
+            .chain(tied)
+            .filter(|role| *role != Role::Suspect || is_hit());
+        roles
+            .chain(self.definitions.contains(id).then_some(Role::Definition))
+            .max()
     }
 
     pub fn is_empty(&self) -> bool {
         self.objects.is_empty()
     }
 
-    /// When the earliest deletion began among the objects that are terminating in the backups.
-    pub fn earliest_mark(&self) -> Option<Timestamp> {
-        let facts = self.objects.values().filter_map(|object| object.facts.as_ref());
-        facts.filter_map(|facts| facts.metadata.deleted_at()).min()
+    /// Those of all values.
+    pub fn bytes(&self) -> u64 {
+        self.objects
+            .values()
+            .map(|object| object.facts.bytes as u64)
+            .sum()
     }
 
-    /// Whether an object has an address, so that the [`Cluster`] needs all Services.
-    pub fn have_addresses(&self) -> bool {
-        let mut facts = self.objects.values().filter_map(|object| object.facts.as_ref());
-        facts.any(|facts| !facts.addresses().is_empty())
+    /// Whether the key is that of a candidate.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.selector
+            .registry()
+            .id(key)
+            .is_some_and(|id| self.objects.contains_key(&id))
     }
+
+    /// When the earliest deletion began among the named objects that are terminating at the moment.
+    pub fn earliest_mark(&self) -> Option<Timestamp> {
+        let named = self.objects.iter().filter(|(id, _)| self.selector.names(id));
+        let marks = named.filter_map(|(_, object)| match object.facts.life {
+            Life::Terminating(since) => Some(since),
+            _ => None,
+        });
+        marks.min()
+    }
+
+    /// The prefixes of other API servers whose objects the accident has deleted with a namespace.
+    pub(super) fn other_prefixes(&self) -> BTreeSet<String> {
+        let prefix_of = |key: &Vec<u8>| {
+            let parts: Vec<_> = str::from_utf8(key).ok()?.rsplitn(4, '/').collect();
+            let [_name, namespace, _folder, prefix] = parts[..] else {
+                return None;
+            };
+            let is_foreign = !key.starts_with(self.selector.registry().prefix());
+            (is_foreign
+                && self
+                    .objects
+                    .contains_key(&ObjectId::new(NAMESPACES, None, namespace)))
+            .then(|| prefix.to_owned())
+        };
+        self.impact
+            .iter()
+            .flat_map(|impact| &impact.keys)
+            .filter_map(prefix_of)
+            .collect()
+    }
+}
+
+fn is_api_server(id: &ObjectId) -> bool {
+    id.folder == LEASES && id.namespace.as_deref() == Some("kube-system") && id.name.starts_with("apiserver-")
 }

@@ -1,315 +1,365 @@
-//! Decides for one object whether it can come back into the cluster as it is now.
+//! Decides for each candidate whether and how it is written into the cluster as that is now.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashSet};
 
 use super::{
-    MAX_GENERATIONS, Obstacle,
-    candidates::{Candidate, Candidates, Cluster},
-    facts::{Facts, Special},
-    order::Node,
+    candidates::{Candidate, Candidates, Role},
+    cluster::{Cluster, Live, service_of},
+    facts::{Facts, Life, Special},
+    problem::Hindrance,
 };
 use crate::{
-    id::{ObjectId, SERVICES},
-    kinds,
+    id::{ObjectId, PODS},
     selector::Match,
-    value::Owner,
+    value::{NO_ENCRYPTION, Owner},
 };
 
-#[derive(Debug, PartialEq, Eq)]
+/// What the user has allowed, and what the restore knows from its earlier writes.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    pub overwrites: bool,
+    /// The encryption keys that the API server has, as the user says.
+    pub known_keys: Vec<String>,
+    /// The objects that this restore has written. They aren't written again, whatever becomes of them.
+    pub written: HashSet<ObjectId>,
+    /// The objects whose deletion this restore has called off before the pause.
+    pub rescued: HashSet<ObjectId>,
+    /// The objects that somebody has deleted since the preview, and not as part of the accident.
+    pub withdrawn: HashSet<ObjectId>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Create,
+    /// Takes the place of an object that has been created again.
+    Replace,
+    /// Calls off the object's deletion.
+    Rescue,
+    /// Gives the object its earlier content.
+    Overwrite,
+    /// Changes only the fields that tie the object to restored ones. An unreadable object gets its earlier value.
+    Reconnect,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Fate {
-    Written,
-    /// The cluster has an object of that name.
-    LeftAlone,
-    /// A controller creates it again.
-    Derived,
-    /// It isn't selected, and the cluster has it.
+    Write(Action),
+    Identical,
+    /// The object has another content, which the user hasn't asked to overwrite.
+    Different,
+    /// Kubernetes creates the object again, or has replaced it by now.
+    LeftToController,
+    /// Nobody has asked for the object as it was.
     Unneeded,
-    Blocked(String),
+    Hindered(Hindrance),
 }
 
-/// What the cluster will have for a name after the restore.
-enum Outcome<'a> {
-    Missing,
-    Unreadable,
-    Object(&'a Facts),
+impl Fate {
+    /// Whether the object's UID comes back to life.
+    pub(super) fn is_return(&self) -> bool {
+        matches!(
+            self,
+            Self::Write(Action::Create | Action::Replace | Action::Rescue)
+        )
+    }
 }
 
-pub(super) struct Planner<'a> {
-    objects: &'a BTreeMap<ObjectId, Candidate>,
-    cluster: &'a Cluster,
-    /// The folders of each group of custom resources.
-    folders: HashMap<&'a str, BTreeSet<String>>,
-    overwrites: bool,
+pub(super) struct Fates<'a> {
+    pub(super) candidates: &'a Candidates,
+    pub(super) cluster: &'a Cluster,
+    pub(super) options: &'a Options,
+    pub(super) all: BTreeMap<&'a ObjectId, Fate>,
 }
 
-impl<'a> Planner<'a> {
-    pub(super) fn new(candidates: &'a Candidates, cluster: &'a Cluster, overwrites: bool) -> Self {
-        let mut folders: HashMap<_, BTreeSet<_>> = HashMap::new();
-        let definitions = cluster.definitions.iter().chain(&candidates.needed_definitions);
-        for (group, plural) in definitions.filter_map(ObjectId::defined) {
-            folders
-                .entry(group)
-                .or_default()
-                .insert(format!("{group}/{plural}"));
-        }
-        Self {
-            objects: &candidates.objects,
+impl<'a> Fates<'a> {
+    pub(super) fn decide(candidates: &'a Candidates, cluster: &'a Cluster, options: &'a Options) -> Self {
+        let mut fates = Self {
+            candidates,
             cluster,
-            folders,
-            overwrites,
-        }
-    }
-
-    pub(super) fn fate(&self, id: &ObjectId, generations: u8) -> Fate {
-        let (by, exists) = (self.objects[id].by, self.cluster.objects.contains_key(id));
-        if by != Some(Match::Name) && (self.is_derived(id) || self.has_derived_owners(id)) {
-            Fate::Derived
-        } else if exists && by.is_none() {
-            Fate::Unneeded
-        } else if exists && !self.overwrites {
-            Fate::LeftAlone
-        } else {
-            let obstacle = generations
-                .checked_sub(1)
-                .and_then(|rest| self.obstacle(id, rest));
-            obstacle.map_or(Fate::Written, Fate::Blocked)
-        }
-    }
-
-    pub(super) fn is_derived(&self, id: &ObjectId) -> bool {
-        if !id.is_of_derived_kind() {
-            return false;
-        }
-        if let Some(service) = service_of(id) {
-            let live = || self.cluster.objects.get(&service)?.as_ref();
-            let special = self.facts(&service).or_else(live).map(|facts| &facts.special);
-            return !matches!(
-                special,
-                Some(Special::Service {
-                    has_selector: false,
-                    ..
-                })
-            );
-        }
-        let is_idle = |id: &ObjectId| {
-            self.facts(id)
-                .is_some_and(|facts| matches!(facts.special, Special::Idle))
+            options,
+            all: BTreeMap::new(),
         };
-        let is_created_by =
-            |owner: &Owner| owner.controller && !self.possible_ids(id, owner).iter().any(is_idle);
-        self.facts(id).is_none() || (!is_idle(id) && self.owners(id).any(is_created_by))
-    }
-
-    /// Whether the object belongs to pods or the like, as the records of a network plugin do. A claim is worth a mention even then.
-    fn has_derived_owners(&self, id: &ObjectId) -> bool {
-        let is_derived = |other: &ObjectId| {
-            self.objects
-                .get(other)
-                .is_some_and(|object| object.by != Some(Match::Name))
-                && self.is_derived(other)
-        };
-        let mut owners = self.owners(id).peekable();
-        !id.holds_data()
-            && owners.peek().is_some()
-            && owners.all(|owner| self.possible_ids(id, owner).iter().any(is_derived))
-    }
-
-    /// Whether overwriting a claim or a volume could release a volume that is in use now, which Kubernetes may then delete.
-    fn may_release_volume(&self, id: &ObjectId) -> bool {
-        let Some(live) = self.cluster.objects.get(id).filter(|_| id.holds_data()) else {
-            return false;
-        };
-        let both = live.as_ref().zip(self.facts(id));
-        both.is_none_or(|(live, stored)| {
-            live.metadata.uid != stored.metadata.uid || live.special != stored.special
-        })
-    }
-
-    /// What would make Kubernetes delete or ignore the object, or would harm another one.
-    fn obstacle(&self, id: &ObjectId, generations: u8) -> Option<String> {
-        if let Some(definition) = id.definition()
-            && !self.outcome(&definition, generations).lasts()
-        {
-            return Some("its CustomResourceDefinition is missing or terminating".to_owned());
-        }
-        if self.may_release_volume(id) {
-            return Some(
-                "its volume binding may have changed, and overwriting it could delete a volume".to_owned(),
-            );
-        }
-        let facts = self.facts(id)?;
-        if facts.is_terminating() {
-            return Some("it was already terminating at the point that is restored".to_owned());
-        }
-        let is_missing = |owner: &Owner| {
-            let is_owner = |other: &ObjectId| match self.outcome(other, generations) {
-                Outcome::Object(found) => found.metadata.uid == owner.uid && !found.is_terminating(),
-                outcome => outcome.lasts(),
-            };
-            // The owner may be of an API that isn't stored here.
-            let ids = self.possible_ids(id, owner);
-            !ids.is_empty() && !ids.iter().any(is_owner)
-        };
-        if let Some(Owner { kind, name, .. }) = self.owners(id).next()
-            && self.owners(id).all(is_missing)
-        {
-            return Some(format!(
-                "its owner {kind} {name} is missing or has been created again, so the garbage collector would delete it"
-            ));
-        }
-        facts.addresses().iter().find_map(|address| {
-            let other = self.cluster.addresses.get(address).filter(|other| *other != id)?;
-            Some(format!("{other} now uses its {address}"))
-        })
-    }
-
-    /// What differs from before about an object that isn't left out.
-    pub(super) fn remark(&self, id: &ObjectId, object: &Candidate, fate: &Fate) -> Option<String> {
-        let facts = object.facts.as_ref()?;
-        if let Some(live) = self.cluster.objects.get(id) {
-            let live = live.as_ref()?;
-            let state = match (live.metadata.uid == facts.metadata.uid, live.is_terminating()) {
-                (false, _) => "has been created again",
-                (true, true) => "is terminating",
-                (true, false) => return None,
-            };
-            let result = if *fate == Fate::Written {
-                "replaced"
-            } else {
-                "left alone"
-            };
-            return Some(format!("{id} {state}, and is {result}"));
-        }
-        if matches!(
-            facts.special,
-            Special::Volume {
-                is_retained: false,
-                ..
-            }
-        ) {
-            return Some(format!(
-                "{id} is restored, but its reclaim policy has probably deleted its storage"
-            ));
-        }
-        let volume = volume_of(facts)?;
-        let loss = match self.outcome(&volume, MAX_GENERATIONS) {
-            outcome if !outcome.lasts() => "was deleted",
-            Outcome::Object(Facts {
-                special: Special::Volume {
-                    claim_uid: Some(uid), ..
-                },
-                ..
-            }) if *uid != facts.metadata.uid => "belongs to another claim now",
-            _ => return self.has_grandparent(id).then(|| {
-                format!(
-                    "{id} is written a second after its owner, so the owner's controller may create an empty \
-                     PersistentVolumeClaim of that name first: if you can, pause that controller during the \
-                     restore"
-                )
-            }),
-        };
-        Some(format!("{id} is restored without its data: {volume} {loss}"))
-    }
-
-    fn has_grandparent(&self, id: &ObjectId) -> bool {
-        let written_owners = |id: &ObjectId| -> Vec<_> {
-            let owners = self.owners(id).flat_map(|owner| self.possible_ids(id, owner));
-            owners
-                .filter(|owner| self.objects.contains_key(owner) && !self.cluster.objects.contains_key(owner))
-                .collect()
-        };
-        written_owners(id)
-            .iter()
-            .any(|owner| !written_owners(owner).is_empty())
-    }
-
-    pub(super) fn check_namespace(&self, id: &ObjectId) -> Result<(), Obstacle> {
-        let Some(namespace) = id.namespace_object() else {
-            return Ok(());
-        };
-        let is_selected =
-            self.objects.contains_key(&namespace) && !self.cluster.objects.contains_key(&namespace);
-        if is_selected && let Fate::Blocked(cause) = self.fate(&namespace, MAX_GENERATIONS) {
-            let name = namespace.name;
-            return Err(Obstacle::BlockedNamespace { name, cause });
-        }
-        match self.outcome(&namespace, MAX_GENERATIONS) {
-            Outcome::Missing => Err(Obstacle::NoNamespace(namespace.name)),
-            outcome if !outcome.lasts() => Err(Obstacle::TerminatingNamespace(namespace.name)),
-            _ => Ok(()),
-        }
-    }
-
-    fn outcome(&self, id: &ObjectId, generations: u8) -> Outcome<'a> {
-        let written = self
+        fates.all = candidates
             .objects
-            .get(id)
-            .filter(|_| self.fate(id, generations) == Fate::Written);
-        match written
-            .map(|object| &object.facts)
-            .or_else(|| self.cluster.objects.get(id))
-        {
-            None => Outcome::Missing,
-            Some(None) => Outcome::Unreadable,
-            Some(Some(facts)) => Outcome::Object(facts),
-        }
-    }
-
-    pub(super) fn node(&self, id: &ObjectId, object: &Candidate) -> Node {
-        let owners = self.owners(id).flat_map(|owner| self.possible_ids(id, owner));
-        let namespace = id.namespace_object().filter(|_| id.comes_with_namespace());
-        Node {
-            owners: owners.chain(namespace).collect(),
-            is_readable: object.facts.is_some(),
-            bytes: object.bytes,
-        }
-    }
-
-    fn facts(&self, id: &ObjectId) -> Option<&'a Facts> {
-        self.objects.get(id)?.facts.as_ref()
-    }
-
-    pub(super) fn owners(&self, id: &ObjectId) -> impl Iterator<Item = &'a Owner> + use<'a> {
-        self.facts(id)
-            .into_iter()
-            .flat_map(|facts| &facts.metadata.owner_references)
-    }
-
-    /// A reference says neither whether the owner has a namespace, nor the plural of a custom kind.
-    pub(super) fn possible_ids(&self, dependent: &ObjectId, owner: &Owner) -> Vec<ObjectId> {
-        let group = kinds::group_of(&owner.api_version);
-        let custom = self.folders.get(group).into_iter().flatten().map(String::as_str);
-        let namespaces = BTreeSet::from([None, dependent.namespace.as_deref()]);
-        let in_folder = |folder| {
-            namespaces
+            .iter()
+            .map(|(id, object)| (id, fates.alone(id, object)))
+            .collect();
+        // An object that isn't written takes those with it that depend on it. No write is ever added, so this ends.
+        loop {
+            let written = fates
+                .all
                 .iter()
-                .map(move |namespace| ObjectId::new(folder, *namespace, &owner.name))
+                .filter(|(_, fate)| matches!(fate, Fate::Write(_)));
+            let dropped: Vec<_> = written
+                .filter_map(|(id, fate)| Some((*id, fates.among_others(id, fate)?)))
+                .collect();
+            if dropped.is_empty() {
+                return fates;
+            }
+            fates.all.extend(dropped);
+        }
+    }
+
+    /// The fate by the object itself and its namesake in the cluster.
+    fn alone(&self, id: &ObjectId, object: &Candidate) -> Fate {
+        let (stored, live) = (&object.facts, self.cluster.objects.get(id));
+        if self.options.written.contains(id) {
+            return Fate::Identical;
+        } else if !object.is_named() && self.is_created_again(id, stored) {
+            return Fate::LeftToController;
+        } else if stored.is_terminating() && !id.holds_data() {
+            // Somebody had deleted the object before, and the rest can do without it, unless it is their container.
+            let is_needed = object.is_named() || id.is_container();
+            return if is_needed {
+                Fate::Hindered(Hindrance::AlreadyTerminating)
+            } else {
+                Fate::Unneeded
+            };
+        } else if object.has_lease {
+            return Fate::Hindered(Hindrance::Leased);
+        }
+        match live {
+            // The reclaim policy has deleted the storage, unless the user knows better.
+            None if matches!(
+                stored.special,
+                Special::Volume {
+                    is_retained: false,
+                    ..
+                }
+            ) && !object.is_named() =>
+            {
+                Fate::Unneeded
+            }
+            None => Fate::Write(Action::Create),
+            Some(live) if live.is(object) => self.of_same(id, object, live),
+            Some(_) if object.role == Role::Definition => Fate::Unneeded,
+            // Without an accident, nothing says that the object has to do with the selection.
+            Some(_) if object.role == Role::Suspect && self.candidates.impact.is_none() => Fate::Unneeded,
+            // A claim needs nothing of its volume but the name.
+            Some(_) if matches!(stored.special, Special::Volume { .. }) && !object.is_named() => {
+                Fate::Unneeded
+            }
+            Some(_) => Fate::Write(Action::Replace),
+        }
+    }
+
+    /// The fate of an object that the cluster still has.
+    fn of_same(&self, id: &ObjectId, object: &Candidate, found: &Live) -> Fate {
+        let (stored, live) = (&object.facts, &found.facts);
+        let is_last_changed_by_accident = || {
+            self.candidates
+                .impact
+                .as_ref()
+                .is_some_and(|impact| found.mod_revision <= impact.last_revision)
         };
-        match kinds::folder_of(group, &owner.kind) {
-            Some(folder) => in_folder(folder).collect(),
-            None => custom.flat_map(in_folder).collect(),
+        let is_selected = matches!(object.role, Role::Selected(_));
+        // A claim in use may have been terminating for longer than the backups reach.
+        let is_wanted =
+            stored.life == Life::Alive || (live.is_terminating() && id.holds_data() && object.is_named());
+        if live.life != Life::Alive && is_wanted {
+            Fate::Write(Action::Rescue)
+        } else if live.content == stored.content {
+            if is_selected {
+                Fate::Identical
+            } else {
+                Fate::Unneeded
+            }
+        } else if live.uid.is_none()
+            && id
+                .namespace_object()
+                .is_some_and(|namespace| self.is_rescued(&namespace))
+        {
+            // An unreadable object doesn't show its mark.
+            Fate::Write(Action::Rescue)
+        } else if has_shrunk(object, found) && is_last_changed_by_accident() {
+            Fate::Write(Action::Reconnect)
+        } else if !is_selected {
+            Fate::Unneeded
+        } else if self.options.overwrites
+            && (!id.holds_data() || (live.uid.is_some() && binding(stored) == binding(live)))
+        {
+            Fate::Write(Action::Overwrite)
+        } else {
+            Fate::Different
         }
+    }
+
+    fn is_rescued(&self, namespace: &ObjectId) -> bool {
+        let is_terminating = self
+            .cluster
+            .objects
+            .get(namespace)
+            .is_some_and(|live| live.facts.is_terminating());
+        self.options.rescued.contains(namespace)
+            || (is_terminating && self.candidates.objects.contains_key(namespace))
+    }
+
+    /// Whether Kubernetes creates the object again in the same form, whatever else comes back.
+    fn is_created_again(&self, id: &ObjectId, stored: &Facts) -> bool {
+        if let Some(service) = service_of(id) {
+            let of_backups = self.candidates.objects.get(&service).map(|object| &object.facts);
+            let service = of_backups.or_else(|| Some(&self.cluster.objects.get(&service)?.facts));
+            return !service.is_some_and(|facts| {
+                matches!(
+                    facts.special,
+                    Special::Service {
+                        has_selector: false,
+                        ..
+                    }
+                )
+            });
+        }
+        // Any pod can be evicted, so whatever controls a running pod has to be able to create it again.
+        let has_ended = matches!(stored.special, Special::Pod { has_ended: true, .. });
+        stored.is_managed && [PODS, "endpointslices"].contains(&id.folder.as_str()) && !has_ended
+    }
+
+    /// The fate of an object that can't be written after all, given the fates of the others.
+    fn among_others(&self, id: &ObjectId, fate: &Fate) -> Option<Fate> {
+        let object = &self.candidates.objects[id];
+        // A controller that has been running all along has had its reasons to delete or replace the object.
+        let is_implied = object.role <= Role::Selected(Match::Contained);
+        if object.facts.is_managed && is_implied && !self.has_returning_parent(id, object) {
+            return Some(Fate::LeftToController);
+        }
+        self.hindrance(id, object, fate).map(Fate::Hindered)
+    }
+
+    fn has_returning_parent(&self, id: &ObjectId, object: &Candidate) -> bool {
+        let returns = |other: &ObjectId| self.all.get(other).is_some_and(Fate::is_return);
+        let mut owners = object
+            .facts
+            .owners
+            .iter()
+            .flat_map(|owner| self.cluster.possible_ids(id, owner));
+        object.facts.uid.is_none() || owners.any(|owner| returns(&owner))
+    }
+
+    /// What would make Kubernetes delete or ignore the object, or what would harm another one.
+    fn hindrance(&self, id: &ObjectId, object: &Candidate, fate: &Fate) -> Option<Hindrance> {
+        let is_changed = || self.cluster.changed.contains(id);
+        match fate {
+            Fate::Write(Action::Replace) if id.comes_with_namespace() => {}
+            Fate::Write(Action::Replace) if id.holds_data() => return Some(Hindrance::DataCreatedAgain),
+            Fate::Write(Action::Replace) if !self.options.overwrites => return Some(Hindrance::CreatedAgain),
+            Fate::Write(Action::Replace | Action::Overwrite) if is_changed() => {
+                return Some(Hindrance::Changed);
+            }
+            Fate::Write(Action::Create) if self.is_withdrawn(id, object) => return Some(Hindrance::Changed),
+            // The kubelet never starts the containers of a terminating pod again.
+            Fate::Write(Action::Rescue) if id.folder == PODS => return Some(Hindrance::Stopping),
+            _ => {}
+        }
+        let is_missing = |container: &ObjectId| self.is_known_container(container) && !self.lasts(container);
+        if let Some(container) = id.containers().find(is_missing) {
+            return Some(Hindrance::NoContainer(container));
+        }
+        let stored = &object.facts;
+        if let Some(Owner { kind, name, .. }) = stored.owners.first()
+            && !stored.owners.iter().any(|owner| self.has_owner(id, owner))
+        {
+            let (kind, name) = (kind.clone(), name.clone());
+            return Some(Hindrance::NoOwner { kind, name });
+        }
+        let taken = stored.addresses().iter().find_map(|address| {
+            let other = self
+                .cluster
+                .addresses
+                .get(address)
+                .filter(|other| *other != id)?
+                .clone();
+            Some(Hindrance::AddressTaken {
+                other,
+                address: address.clone(),
+            })
+        });
+        taken.or_else(|| self.unreadable(id, stored))
+    }
+
+    /// The garbage collector may still be deleting dependents when the preview is made.
+    fn is_withdrawn(&self, id: &ObjectId, object: &Candidate) -> bool {
+        self.options.withdrawn.contains(id)
+            && (object.facts.uid.is_none() || !self.has_returning_parent(id, object))
+    }
+
+    /// The Namespaces of an aggregated API server's objects lie below another prefix.
+    fn is_known_container(&self, container: &ObjectId) -> bool {
+        container.defined().is_some() || !self.candidates.namespaces.is_empty()
+    }
+
+    /// Why the API server couldn't read the object, or others because of it.
+    fn unreadable(&self, id: &ObjectId, stored: &Facts) -> Option<Hindrance> {
+        if !self.has_key(&id.folder, &stored.encryption_key) {
+            return Some(Hindrance::UnknownKey(stored.encryption_key.clone()));
+        }
+        let definition = id.definition().and_then(|definition| self.outcome(&definition));
+        let live = self.cluster.objects.get(id).map(|live| &live.facts);
+        match (&stored.special, definition.or(live).map(|facts| &facts.special)) {
+            (Special::Custom { version }, Some(Special::Definition { versions, .. })) => {
+                (!versions.contains(version)).then(|| Hindrance::DroppedVersion(version.clone()))
+            }
+            (Special::Definition { versions, .. }, Some(Special::Definition { stored_versions, .. })) => {
+                let lacking = stored_versions.iter().find(|version| !versions.contains(version));
+                lacking.cloned().map(Hindrance::VersionInUse)
+            }
+            _ => None,
+        }
+    }
+
+    /// The API server has each key that an object of the same kind has now. Without such objects, API servers that haven't
+    /// been restarted still have the keys of the restored moment.
+    fn has_key(&self, folder: &str, key: &str) -> bool {
+        let is_running = |(id, then): (&ObjectId, &Facts)| {
+            self.cluster
+                .objects
+                .get(id)
+                .is_some_and(|now| now.facts.special == then.special)
+        };
+        self.options.known_keys.iter().any(|known| known == key)
+            || match self.cluster.encryption_keys.get(folder) {
+                Some(used) => used.contains(key),
+                None => key == NO_ENCRYPTION || self.candidates.api_servers.iter().all(is_running),
+            }
+    }
+
+    /// Whether the owner will exist after the restore. It may also be of an API that isn't stored here.
+    pub(super) fn has_owner(&self, id: &ObjectId, owner: &Owner) -> bool {
+        let is_owner = |facts: &Facts| facts.uid.as_ref().is_none_or(|uid| *uid == owner.uid);
+        let ids = self.cluster.possible_ids(id, owner);
+        ids.is_empty()
+            || ids
+                .iter()
+                .any(|other| self.lasts(other) && self.outcome(other).is_some_and(is_owner))
+    }
+
+    /// What the cluster will have for a name after the restore.
+    pub(super) fn outcome(&self, id: &ObjectId) -> Option<&'a Facts> {
+        match self.all.get(id) {
+            Some(Fate::Write(_)) => Some(&self.candidates.objects[id].facts),
+            _ => self.cluster.objects.get(id).map(|live| &live.facts),
+        }
+    }
+
+    /// Whether an object of this name will exist after the restore, and won't be terminating.
+    pub(super) fn lasts(&self, id: &ObjectId) -> bool {
+        matches!(self.all.get(id), Some(Fate::Write(_)))
+            || self.outcome(id).is_some_and(|facts| !facts.is_terminating())
     }
 }
 
-impl Outcome<'_> {
-    fn lasts(&self) -> bool {
-        match self {
-            Self::Missing => false,
-            Self::Unreadable => true,
-            Self::Object(facts) => !facts.is_terminating(),
-        }
-    }
+/// Whether an unreadable object may have lost an owner reference. Encryption keeps the length of a value, to a block.
+pub(super) fn has_shrunk(object: &Candidate, live: &Live) -> bool {
+    /// A reference has a UID, a kind, a version and a name.
+    const MIN_REFERENCE_BYTES: usize = 48;
+
+    live.facts.uid.is_none() && live.facts.bytes + MIN_REFERENCE_BYTES <= object.facts.bytes
 }
 
-/// Endpoints have no owner. They belong to the Service of the same name.
-pub(super) fn service_of(id: &ObjectId) -> Option<ObjectId> {
-    (id.folder == "services/endpoints").then(|| ObjectId::new(SERVICES, id.namespace.as_deref(), &id.name))
-}
-
-pub(super) fn volume_of(facts: &Facts) -> Option<ObjectId> {
+/// The other end of a claim's or a volume's binding. Overwriting that could release a volume, which Kubernetes may then delete.
+fn binding(facts: &Facts) -> Option<(&ObjectId, Option<&str>)> {
     match &facts.special {
-        Special::Claim { volume } => Some(ObjectId::new("persistentvolumes", None, volume)),
+        Special::Claim { volume, .. } => Some((volume, None)),
+        Special::Volume { claim, .. } => claim.as_ref().map(|(claim, uid)| (claim, uid.as_deref())),
         _ => None,
     }
 }

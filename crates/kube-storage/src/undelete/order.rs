@@ -1,116 +1,171 @@
-//! The order of the writes, in which running controllers and the garbage collector keep what comes back.
+//! The order of the writes. Operators keep running during a restore, and Kubernetes' controllers come back by themselves if
+//! the restore is killed. So the cluster has to be safe after each transaction.
 //!
 //! # Invariants
 //!
-//! - Namespaces and CustomResourceDefinitions come in the first wave, and an owner never comes after its dependent.
-//! - An object without owners shares a transaction with its direct dependents. Otherwise its controller would first create
-//!   them anew: an empty volume claim, or a Secret with another password. Likewise a Namespace and its default ServiceAccount.
-//! - Dependents of dependents come a wave later. The garbage collector remembers deleted owners by their UID. If it saw a
-//!   grandchild first, it would examine the child, take its owner for absent, and delete the child again.
-//! - Within a wave, custom resources come last, because their operators create what they find missing.
+//! - Objects that are tied to each other share a transaction. So no controller finds an owner without its dependents, and the
+//!   garbage collector finds no dependent without its owner.
+//! - A family that is too large for that is written dependents first, and without their owner references. The next plan
+//!   puts the references back.
+//! - Data comes before the workloads and the custom resources that may use it.
+//! - Namespaces and CustomResourceDefinitions come after their objects. Until then, nobody can create a namesake of those.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::HashMap;
 
-use super::MAX_GENERATIONS;
-use crate::id::ObjectId;
+use super::{candidates::Candidate, facts::Tie, fate::Action};
+use crate::{
+    edit::{self, Edit},
+    id::{ACCOUNTS, ObjectId, PODS, STATEFUL_SETS},
+};
 
-/// A step fits one transaction, unless a single owner and its dependents are larger.
-const STEP_OBJECTS: usize = 64;
-const STEP_BYTES: usize = 384 << 10;
+/// How many owners of owners are followed. References may form a cycle.
+const MAX_GENERATIONS: usize = 8;
 
-/// The wave of objects with unknown owners, which may be any of the others.
-const LAST_WAVE: u8 = MAX_GENERATIONS + 2;
+const WORKLOADS: [&str; 8] = [
+    "controllers",
+    "cronjobs",
+    "daemonsets",
+    "deployments",
+    "jobs",
+    PODS,
+    "replicasets",
+    STATEFUL_SETS,
+];
 
-/// When an object is written.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Place {
-    /// The controllers need a moment to see a wave before the next one is written.
-    pub wave: u8,
-    /// The objects of a step are to be written in one transaction.
-    pub step: u32,
-    pub position: u64,
+/// One put.
+#[derive(Debug, Clone)]
+pub struct Write {
+    pub id: ObjectId,
+    pub action: Action,
+    /// The modification revision that the key must still have. 0 for a missing key.
+    pub expected_revision: i64,
+    /// Whether the value is made from the cluster's, and not from that of the backups.
+    pub edits_live_value: bool,
+    /// About those of the value.
+    pub bytes: usize,
+    pub(super) edits: Vec<Edit>,
+    /// For an object with an owner that isn't in the cluster yet, the edit that leaves only its other owners.
+    pub(super) without_awaited_owners: Option<Edit>,
 }
 
-pub(super) struct Node {
-    /// May name objects that aren't nodes.
-    pub(super) owners: Vec<ObjectId>,
-    pub(super) is_readable: bool,
-    pub(super) bytes: usize,
-}
-
-type Nodes<'a> = BTreeMap<&'a ObjectId, Node>;
-
-/// An object's place in its family, which is an object without a single owner, and its descendants.
-#[derive(Clone, Copy)]
-struct Descent<'a> {
-    head: &'a ObjectId,
-    /// The wave of the head.
-    wave: u8,
-    generation: u8,
-}
-
-pub(super) fn places<'a>(nodes: &Nodes<'a>) -> impl Iterator<Item = (&'a ObjectId, Place)> {
-    let descents: Vec<_> = nodes
-        .keys()
-        .map(|id| (*id, descent(nodes, id, MAX_GENERATIONS)))
-        .collect();
-    // The owner of a Namespace can't wait for the second wave.
-    let containers = descents.iter().filter(|(id, _)| id.is_container());
-    let urgent: BTreeSet<_> = containers.map(|(_, descent)| descent.head).collect();
-    let sort_key = |(
-        id,
-        Descent {
-            head,
-            wave,
-            generation,
-        },
-    ): &(&'a ObjectId, Descent<'a>)| {
-        let wave = if urgent.contains(head) { 0 } else { *wave } + generation.saturating_sub(1);
-        ((wave, head.definition().is_some(), *head), *generation, *id)
-    };
-    let mut sorted: Vec<_> = descents.iter().map(sort_key).collect();
-    sorted.sort_unstable();
-
-    let (mut places, mut place, mut objects, mut bytes) = (Vec::new(), Place::default(), 0, 0);
-    for family in sorted.chunk_by(|(one, ..), (other, ..)| one == other) {
-        let ((wave, ..), ..) = family[0];
-        let family_bytes: usize = family.iter().map(|(.., id)| nodes[id].bytes).sum();
-        (objects, bytes) = (objects + family.len(), bytes + family_bytes);
-        if wave != place.wave || objects > STEP_OBJECTS || bytes > STEP_BYTES {
-            (place.wave, place.step) = (wave, place.step + 1);
-            (objects, bytes) = (family.len(), family_bytes);
+impl Write {
+    /// The value to put. `None` if it has to be edited, and can't be.
+    pub fn value(&self, base: Vec<u8>) -> Option<Vec<u8>> {
+        if self.edits.is_empty() {
+            return Some(base);
         }
-        for (.., id) in family {
-            place.position += 1;
-            places.push((*id, place));
+        edit::apply(&base, &self.edits)
+    }
+}
+
+/// Writes that belong into one transaction.
+#[derive(Debug, Clone)]
+pub struct Family(pub Vec<Write>);
+
+impl Family {
+    /// Makes the writes safe in transactions of their own, in their order.
+    pub fn split(self) -> impl Iterator<Item = Self> {
+        self.0.into_iter().filter_map(|mut write| {
+            if write.action == Action::Reconnect && write.without_awaited_owners.is_some() {
+                return None;
+            }
+            write.edits.extend(write.without_awaited_owners.take());
+            Some(Self(vec![write]))
+        })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// Kubernetes deletes a token whose account is missing.
+    Account,
+    Data,
+    Workload,
+    Custom,
+    Container,
+    /// Helm reports a release as deployed as soon as the record is there.
+    Record,
+}
+
+impl Rank {
+    fn of(id: &ObjectId) -> Self {
+        match id.folder.as_str() {
+            ACCOUNTS => Self::Account,
+            folder if WORKLOADS.contains(&folder) => Self::Workload,
+            _ if id.is_container() => Self::Container,
+            _ if id.definition().is_some() => Self::Custom,
+            _ if id.recorded_release().is_some() => Self::Record,
+            _ => Self::Data,
         }
     }
-    places.into_iter()
 }
 
-fn descent<'a>(nodes: &Nodes<'a>, id: &'a ObjectId, generations: u8) -> Descent<'a> {
-    let node = &nodes[id];
-    let owners = node.owners.iter().filter_map(|owner| nodes.get_key_value(owner));
-    let owners = owners.filter_map(|(owner, _)| Some(descent(nodes, owner, generations.checked_sub(1)?)));
-    let head = |wave| Descent {
-        head: id,
-        wave,
-        generation: 0,
+pub(super) fn families(writes: Vec<(Write, &Candidate)>) -> Vec<Family> {
+    let mut parents: HashMap<&Tie, Vec<usize>> = HashMap::new();
+    for (at, (write, object)) in writes.iter().enumerate() {
+        let binds = |tie: &&Tie| match tie {
+            Tie::Container(_) | Tie::Release { .. } => false,
+            _ => write.id.recorded_release().is_none(),
+        };
+        for tie in object.facts.offers.iter().filter(binds) {
+            parents.entry(tie).or_default().push(at);
+        }
+    }
+    let owner_of = |at: &usize| {
+        let mut owners = writes[*at]
+            .1
+            .facts
+            .ties
+            .iter()
+            .filter(|tie| matches!(tie, Tie::Owner(_)));
+        owners.find_map(|tie| parents.get(tie)?.first().copied())
     };
-    match owners.collect::<Vec<_>>()[..] {
-        [] if node.is_readable => head(1),
-        [] => head(LAST_WAVE),
-        [owner] => Descent {
-            generation: owner.generation + 1,
-            ..owner
-        },
-        ref several => head(
-            several
-                .iter()
-                .map(|owner| owner.wave + owner.generation)
-                .max()
-                .unwrap_or(0)
-                + 1,
-        ),
+    let generations: Vec<_> = (0..writes.len())
+        .map(|at| {
+            std::iter::successors(Some(at), owner_of)
+                .take(MAX_GENERATIONS)
+                .count()
+        })
+        .collect();
+
+    let mut heads = Heads((0..writes.len()).collect());
+    for (at, (_, object)) in writes.iter().enumerate() {
+        for tie in &object.facts.ties {
+            if let Some(all) = parents.get_mut(tie) {
+                all.iter().for_each(|parent| heads.join(at, *parent));
+                // From now on, one of these parents stands for all.
+                all.truncate(1);
+            }
+        }
+    }
+    let mut families: HashMap<usize, Vec<_>> = HashMap::new();
+    for (at, (write, _)) in writes.into_iter().enumerate() {
+        let place = (Rank::of(&write.id), MAX_GENERATIONS - generations[at], at);
+        families.entry(heads.of(at)).or_default().push((place, write));
+    }
+    let mut families: Vec<_> = families.into_values().collect();
+    for family in &mut families {
+        family.sort_unstable_by_key(|(place, _)| *place);
+    }
+    families.sort_unstable_by_key(|family| family.last().map(|((rank, _, at), _)| (*rank, *at)));
+    let family = |members: Vec<(_, Write)>| Family(members.into_iter().map(|(_, write)| write).collect());
+    families.into_iter().map(family).collect()
+}
+
+/// Disjoint sets of indices.
+struct Heads(Vec<usize>);
+
+impl Heads {
+    fn of(&mut self, mut at: usize) -> usize {
+        while self.0[at] != at {
+            self.0[at] = self.0[self.0[at]];
+            at = self.0[at];
+        }
+        at
+    }
+
+    fn join(&mut self, one: usize, other: usize) {
+        let (one, other) = (self.of(one), self.of(other));
+        self.0[one] = other;
     }
 }

@@ -1,29 +1,30 @@
-//! Finds the revisions at which the last deletion of the selected objects began, in a log that is read newest first.
+//! Collects the deletions in a log that is read newest first.
 //!
-//! Kubernetes deletes many objects in steps: a put marks the object as terminating, more puts may follow, and then the
-//! key goes. The deletion begins with the first of those puts.
-//!
-//! # Invariants
-//!
-//! - An object that is named comes back however long ago it was deleted.
-//! - Another object comes back only if it went within [`WINDOW`] of the selection's last deletion. So a restore doesn't bring
-//!   back what somebody deleted on purpose yesterday.
-//! - The objects of a deleted Namespace or CustomResourceDefinition are those that it had when its deletion began.
-//! - The result depends on the log alone, and not on the clock or the cluster. So a second attempt finds the same objects.
+//! Many objects are deleted in steps: a put marks the object, more puts may follow, and then the key goes. The deletion
+//! begins with the first of those puts. The log contains no value for the last step, so the value of an object that went in
+//! one step may have to be [supplied](Search::supply) from the state at the end of the search.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::Obstacle;
+use super::{
+    MAX_OBJECTS,
+    accident::{Accidents, MAX_PAUSE, NEARBY},
+    facts::{Facts, Life, Special},
+};
 use crate::{
-    id::{NAMESPACES, ObjectId},
+    id::{CLAIMS, ENDPOINTS, NAMESPACES, ObjectId, STATEFUL_SETS},
+    marker::Marker,
     selector::{Match, Selector},
-    value::{MAX_CLOCK_SKEW, Metadata, Unreadable},
+    value::{MAX_CLOCK_SKEW, Metadata},
 };
 
-/// Long enough for one command that deletes many objects, such as `helm uninstall`.
-const WINDOW: SignedDuration = SignedDuration::from_mins(10);
+/// How far the search goes on beyond the deletion of a named object. Somebody may have created the object again by mistake,
+/// and deleted that one too.
+const LOOK_BACK: SignedDuration = SignedDuration::from_hours(1);
+/// Bounds the memory of a search.
+const MAX_DELETIONS: usize = 2 * MAX_OBJECTS;
 
 /// A put, or without a value a deletion.
 #[derive(Clone, Copy)]
@@ -37,240 +38,318 @@ pub struct Change<'a> {
     pub time: Timestamp,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Deletion {
-    began: i64,
-    /// `i64::MAX` while the object is terminating.
-    ended: i64,
-    /// The time of its last step.
-    time: Timestamp,
-    progress: Progress,
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Step {
+    pub(super) revision: i64,
+    pub(super) time: Timestamp,
 }
 
-/// How far the search has followed a deletion back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Progress {
-    /// Earlier puts may be steps of it too.
-    Open,
-    /// It is of a Namespace whose puts are encrypted, and the search hasn't yet passed the deletion of its content.
-    Encrypted,
-    /// It is of such a Namespace, and begins with the last put before the content was deleted, which had this time.
-    Presumed(Timestamp),
-    /// Another put came shortly before that one. It is the first step if pods had to stop, and otherwise an ordinary update.
-    Doubtful,
-    Settled,
+#[derive(Debug)]
+pub(super) struct Deletion {
+    pub(super) id: ObjectId,
+    pub(super) first: Step,
+    /// `None` if the key hasn't gone.
+    pub(super) last: Option<Step>,
+    /// Those of the earliest value that was part of the deletion, or of the one before it.
+    pub(super) facts: Facts,
+    pub(super) is_selected: bool,
+    /// The revisions of the object's creation, and of its last change before the deletion. 0 if they are before the search.
+    pub(super) created: i64,
+    pub(super) changed: i64,
+    /// The last puts with an unreadable value, newest first. They may be steps.
+    pub(super) hidden: Vec<Step>,
+    /// Whether the object has been restored since, or the deletion was called off.
+    pub(super) is_undone: bool,
+    has_value: bool,
+    /// Whether the search has passed the first step.
+    is_settled: bool,
+}
+
+impl Deletion {
+    /// Whether such deletions happen all the time, so that they don't say when something has gone wrong.
+    fn is_routine(&self, selector: &Selector) -> bool {
+        let expires = matches!(
+            self.facts.special,
+            Special::SupersededRecord | Special::ExpiringJob
+        );
+        (self.facts.is_managed || expires || self.id.folder == ENDPOINTS)
+            && selector.matches(&self.id) <= Some(Match::Contained)
+    }
 }
 
 #[derive(Debug)]
 pub struct Search {
     selector: Selector,
-    deletions: BTreeMap<ObjectId, Deletion>,
-    /// The time of the selection's last deletion.
-    last: Option<Timestamp>,
-    /// The earliest time at which a deletion is known to have begun.
-    earliest_mark: Option<Timestamp>,
-    /// The Namespaces whose content was deleted after the changes that are yet to be read.
-    emptied: BTreeSet<ObjectId>,
+    /// The earliest deletion so far of each key, until the search has passed the object's creation.
+    open: HashMap<ObjectId, Deletion>,
+    closed: Vec<Deletion>,
+    /// The objects that are alive after the changes that are yet to be read, although these may contain a deletion.
+    revived: HashSet<ObjectId>,
+    /// The revision of the last marker of a restore.
+    restore: i64,
+    /// The claims that were condemned a moment ago, with the generation of their StatefulSet once that is known.
+    condemned: HashMap<ObjectId, Option<i64>>,
+    /// The last update of an unreadable object in each second, newest first.
+    hidden_updates: Vec<Step>,
+    named: BTreeSet<ObjectId>,
+    /// The named containers that are gone, and of whose deletion nothing tells yet when it began.
+    undated: HashSet<ObjectId>,
+    /// The time to which the search has to go back at least.
+    needed: Timestamp,
+    /// The oldest change that was searched, once the search has ended early.
+    cut_off: Option<Step>,
 }
 
 impl Search {
-    /// `earliest_mark` makes the search go back to that time at least.
-    pub fn new(selector: Selector, earliest_mark: Option<Timestamp>) -> Self {
+    /// `needed` is a time at which a deletion is known to have begun.
+    pub fn new(selector: Selector, needed: Option<Timestamp>) -> Self {
         Self {
             selector,
-            deletions: BTreeMap::new(),
-            last: None,
-            earliest_mark,
-            emptied: BTreeSet::new(),
+            open: HashMap::new(),
+            closed: Vec::new(),
+            revived: HashSet::new(),
+            restore: 0,
+            condemned: HashMap::new(),
+            hidden_updates: Vec::new(),
+            named: BTreeSet::new(),
+            undated: HashSet::new(),
+            needed: needed.unwrap_or(Timestamp::MAX),
+            cut_off: None,
         }
     }
 
-    /// Whether a restore has to know about a key: that of a selected object, or of one that may be its container or its dependent.
+    /// Whether the search needs the changes of a key. Any object may be the parent or a dependent of a selected one.
     pub fn concerns(selector: &Selector, key: &[u8]) -> bool {
-        let is_context =
-            |id: ObjectId| id.is_container() || id.comes_with_namespace() || selector.may_be_dependent(&id);
-        selector.contains(key) || selector.registry().id(key).is_some_and(is_context)
+        let is_context = |id: ObjectId| !id.is_noise() && !id.is_of_derived_kind();
+        selector.contains(key)
+            || selector.registry().id(key).is_some_and(is_context)
+            || key == Marker::key(selector.registry())
     }
 
     pub fn add(&mut self, change: Change<'_>) {
+        if self.cut_off.is_some() {
+            return;
+        }
+        let step = Step {
+            revision: change.revision,
+            time: change.time,
+        };
         let Some(id) = self.selector.registry().id(change.key) else {
+            if change.value.and_then(|value| Marker::decode(change.key, value)) == Some(Marker::Write) {
+                self.restore = change.revision;
+            }
             return;
         };
-        let metadata = change.value.map(Metadata::decode);
-        let mark = metadata
+        let Some(value) = change.value else {
+            return self.start(&id, step, Some(step));
+        };
+        let metadata = Metadata::decode(value).ok();
+        match metadata
             .as_ref()
-            .and_then(|metadata| metadata.as_ref().ok()?.deleted_at());
-        let Some(deletion) = self.deletions.get_mut(&id) else {
-            if metadata.is_none() || mark.is_some() {
-                self.start(id, change, mark);
+            .map_or_default(|metadata| Life::of(&id, metadata))
+        {
+            Life::Alive => self.add_write(&id, change, metadata.as_ref()),
+            life => self.add_step(&id, step, life),
+        }
+        self.learn(&id, value, metadata.as_ref());
+        if metadata.is_some() {
+            self.undated.remove(&id);
+        } else if !change.is_creation
+            && self
+                .hidden_updates
+                .last()
+                .is_none_or(|later| later.time.as_second() != step.time.as_second())
+        {
+            self.hidden_updates.push(step);
+        }
+        if change.is_creation
+            && let Some(deletion) = self.open.remove(&id)
+        {
+            self.close(Deletion {
+                created: change.revision,
+                ..deletion
+            });
+        }
+    }
+
+    fn start(&mut self, id: &ObjectId, first: Step, last: Option<Step>) {
+        let deletion = Deletion {
+            id: id.clone(),
+            first,
+            last,
+            facts: Facts::unknown(id),
+            is_selected: self.selector.matches(id).is_some(),
+            created: 0,
+            changed: 0,
+            hidden: Vec::new(),
+            is_undone: self.revived.remove(id),
+            has_value: false,
+            is_settled: false,
+        };
+        let is_new_name = self.selector.names(id) && self.named.insert(id.clone());
+        // An encrypted Namespace has no readable mark, but its default ServiceAccount goes soon after that.
+        let emptied = id.namespace_object().filter(|_| id.comes_with_namespace());
+        if is_new_name || emptied.is_some_and(|namespace| self.undated.remove(&namespace)) {
+            self.needed = self
+                .needed
+                .min(first.time.saturating_sub(LOOK_BACK).unwrap_or(first.time));
+        }
+        if is_new_name && id.is_container() {
+            self.undated.insert(id.clone());
+        }
+        if let Some(later) = self.open.insert(id.clone(), deletion) {
+            self.close(later);
+        }
+        if self.open.len() + self.closed.len() > MAX_DELETIONS {
+            self.make_room(first);
+        }
+    }
+
+    /// A put that marks the object for its deletion.
+    fn add_step(&mut self, id: &ObjectId, step: Step, life: Life) {
+        match self.open.get_mut(id) {
+            Some(deletion) if !deletion.is_settled => (deletion.first, deletion.has_value) = (step, false),
+            _ => self.start(id, step, None),
+        }
+        match life {
+            Life::Terminating(since) if self.selector.names(id) => self.needed = self.needed.min(since),
+            Life::Condemned if id.folder == CLAIMS => {
+                self.condemned.insert(id.clone(), None);
             }
+            _ => {}
+        }
+    }
+
+    /// Any other put.
+    fn add_write(&mut self, id: &ObjectId, change: Change<'_>, metadata: Option<&Metadata>) {
+        let is_restored = change.revision == self.restore;
+        let may_be_called_off = id.folder == CLAIMS || id.recorded_release().is_some();
+        if is_restored || (may_be_called_off && !change.is_creation) {
+            self.revived.insert(id.clone());
+        } else if change.is_creation {
+            self.revived.remove(id);
+        }
+        if let Some(metadata) = metadata.filter(|_| id.folder == STATEFUL_SETS && !change.is_creation) {
+            self.add_scaling(id, change, metadata.generation);
+        }
+        let Some(deletion) = self.open.get_mut(id) else {
             return;
         };
-        let is_hidden =
-            id.folder == NAMESPACES && matches!(metadata, Some(Err(Unreadable::Encrypted { .. })));
-        let mut needed = mark;
-        (deletion.progress, deletion.began) = match deletion.progress {
-            Progress::Settled | Progress::Doubtful => return,
-            Progress::Presumed(later)
-                if !change.is_creation && later.duration_since(change.time) <= WINDOW =>
-            {
-                (Progress::Doubtful, change.revision)
-            }
-            Progress::Presumed(_) => (Progress::Settled, deletion.began),
-            _ if mark.is_some() => (Progress::Open, change.revision),
-            _ if is_hidden && self.emptied.contains(&id) => {
-                needed = change.time.checked_sub(WINDOW).ok();
-                (Progress::Presumed(change.time), change.revision)
-            }
-            _ if is_hidden => (Progress::Encrypted, change.revision),
-            Progress::Encrypted => return,
-            Progress::Open => (Progress::Settled, deletion.began),
-        };
-        self.earliest_mark = self.earliest_mark.into_iter().chain(needed).min();
-    }
-
-    /// Follows the last deletion of an object, if it is part of what the user wants back.
-    fn start(&mut self, id: ObjectId, change: Change<'_>, mark: Option<Timestamp>) {
-        let (by, time) = (self.selector.matches(&id), change.time);
-        if id.comes_with_namespace() {
-            let namespace = id.namespace_object();
-            self.emptied
-                .extend(namespace.filter(|namespace| self.deletions.contains_key(namespace)));
-        }
-        // Controllers delete pods all the time, so those don't say when something has happened.
-        let is_incident = by.is_some_and(|by| by > Match::Contained || !id.is_of_derived_kind());
-        if is_incident && self.last.is_none() {
-            self.last = Some(time);
-            let is_related = |id: &ObjectId, later: &mut Deletion| {
-                id.is_container() || later.time.duration_since(time) <= WINDOW
-            };
-            self.deletions.retain(is_related);
-        }
-        let is_recent = self.last.is_none_or(|last| last.duration_since(time) <= WINDOW);
-        if by == Some(Match::Name)
-            || (is_recent && (by.is_some() || id.is_container() || self.selector.may_be_dependent(&id)))
+        deletion.is_settled = true;
+        if metadata.is_none()
+            && !change.is_creation
+            && (id.folder == NAMESPACES || id.recorded_release().is_some())
         {
-            let deletion = Deletion {
-                began: change.revision,
-                ended: mark.map_or(change.revision, |_| i64::MAX),
-                time,
-                progress: Progress::Open,
-            };
-            self.earliest_mark = self.earliest_mark.into_iter().chain(mark).min();
-            self.deletions.insert(id, deletion);
-        }
-    }
-
-    /// Whether changes up to this time can't alter the result.
-    pub fn is_complete(&self, time: Timestamp) -> bool {
-        self.last.is_some_and(|last| last.duration_since(time) > WINDOW)
-            && self
-                .earliest_mark
-                .is_none_or(|mark| mark.duration_since(time) > MAX_CLOCK_SKEW)
-            && self
-                .deletions
-                .values()
-                .all(|deletion| deletion.progress != Progress::Encrypted)
-            && self.selector.unmatched(&self.deletions.keys()).is_empty()
-    }
-
-    /// Ends a search that isn't complete, because the changes just before `revision` are unknown. Reading on could find an
-    /// earlier deletion of the same name.
-    pub fn finish_at_gap(self, revision: i64) -> Result<Cutoffs, Obstacle> {
-        match self.last {
-            Some(_) => Err(Obstacle::Gap(revision)),
-            None => self.finish(),
-        }
-    }
-
-    pub fn finish(mut self) -> Result<Cutoffs, Obstacle> {
-        if self.last.is_none() {
-            self.deletions.clear();
-        }
-        let is_unknown =
-            |deletion: &&Deletion| matches!(deletion.progress, Progress::Encrypted | Progress::Doubtful);
-        if let Some(deletion) = self.deletions.values().find(is_unknown) {
-            return Err(Obstacle::UnknownBeginning(deletion.began - 1));
-        }
-        Ok(Cutoffs {
-            selector: self.selector,
-            deletions: self.deletions,
-        })
-    }
-}
-
-/// For each deleted object, the first revision of its deletion.
-#[derive(Debug)]
-pub struct Cutoffs {
-    selector: Selector,
-    deletions: BTreeMap<ObjectId, Deletion>,
-}
-
-impl Cutoffs {
-    /// All values that [`Self::of`] may have.
-    pub fn revisions(&self) -> BTreeSet<i64> {
-        let used = self.deletions.keys().flat_map(|id| {
-            let of_containers = id
-                .containers()
-                .filter_map(|container| self.deletions.get(&container));
-            let of_containers = of_containers.filter(|_| self.selector.matches(id).is_some());
-            of_containers
-                .map(|container| container.began)
-                .chain(self.of_object(id))
-        });
-        used.collect()
-    }
-
-    /// Tells the user which deletions are undone, and which earlier ones aren't.
-    pub fn notes(&self) -> Vec<String> {
-        let selected = self
-            .deletions
-            .iter()
-            .filter(|(id, _)| self.selector.matches(id).is_some());
-        let (undone, earlier): (Vec<_>, Vec<_>) = selected
-            .partition(|(id, deletion)| self.of_object(id).is_some_and(|cutoff| cutoff <= deletion.ended));
-        let times = || undone.iter().map(|(_, deletion)| deletion.time);
-        let span = times().min().zip(times().max());
-        let span = span
-            .map(|(first, last)| format!("the restore undoes deletions between {first:.0} and {last:.0}"));
-        let earlier: Vec<_> = earlier
-            .iter()
-            .filter(|(id, _)| !id.is_of_derived_kind())
-            .collect();
-        let before = earlier
-            .iter()
-            .map(|(_, deletion)| deletion.began - 1)
-            .min()
-            .map(|revision| {
-                format!(
-                    "objects that were deleted shortly before their namespace or CustomResourceDefinition \
-                     aren't restored ({} in total). To include them, restore from rev:{revision}",
-                    earlier.len()
-                )
+            deletion.hidden.push(Step {
+                revision: change.revision,
+                time: change.time,
             });
-        span.into_iter().chain(before).collect()
+        } else if !metadata.is_some_and(|metadata| metadata.is_status_write(Some(change.time))) {
+            deletion.changed = deletion.changed.max(change.revision);
+        }
     }
 
-    /// `None` for a key that doesn't come back.
-    pub fn of(&self, key: &[u8]) -> Option<i64> {
-        self.of_object(&self.selector.registry().id(key)?)
+    /// The deletion of a condemned claim begins with the write that has scaled its StatefulSet down.
+    fn add_scaling(&mut self, id: &ObjectId, change: Change<'_>, generation: i64) {
+        if self.condemned.is_empty() {
+            return;
+        }
+        let offers = Facts::of(id, change.value.unwrap_or_default()).offers;
+        self.condemned.retain(|claim, scaled| {
+            let claim = self.open.get_mut(claim);
+            let Some(claim) = claim.filter(|claim| claim.first.time.duration_since(change.time) <= MAX_PAUSE)
+            else {
+                return false;
+            };
+            if claim.facts.ties.iter().any(|tie| offers.contains(tie))
+                && *scaled.get_or_insert(generation) == generation
+                && change.revision > claim.changed
+            {
+                claim.first.revision = change.revision;
+            }
+            true
+        });
     }
 
-    fn of_object(&self, id: &ObjectId) -> Option<i64> {
-        let (by, own) = (self.selector.matches(id), self.deletions.get(id));
-        if by.is_none() {
-            return own.filter(|_| id.folder != NAMESPACES).map(|own| own.began);
+    /// The keys whose values are to be [supplied](Self::supply), and the revision of the state that has them. `None` if no
+    /// value could alter the result.
+    pub fn lacking(&self) -> Option<(HashSet<Vec<u8>>, i64)> {
+        let is_self_contained = |id: &ObjectId| id.is_container() || id.is_passive();
+        let is_clear = !self.named.is_empty() && self.named.iter().all(is_self_contained);
+        if is_clear
+            || !self
+                .open
+                .values()
+                .chain(&self.closed)
+                .any(|deletion| deletion.is_selected)
+        {
+            return None;
         }
-        let containers = id
-            .containers()
-            .filter_map(|container| self.deletions.get(&container));
-        // A container that was back before the object's deletion has nothing to do with that deletion.
-        let containers = containers.filter(|container| own.is_none_or(|own| own.began < container.ended));
-        let of_container = containers.map(|container| container.began).min();
-        let own = own.map(|own| own.began);
-        if by == Some(Match::Name) {
-            return own.into_iter().chain(of_container).min();
+        let lacking = self.open.values().filter(|deletion| !deletion.has_value);
+        // The log has no put of these keys, so each revision before their deletions has the same values.
+        let first = lacking.clone().map(|deletion| deletion.first.revision).min()?;
+        let keys = lacking.map(|deletion| self.selector.registry().key(&deletion.id));
+        Some((keys.collect(), first - 1))
+    }
+
+    pub fn supply(&mut self, key: &[u8], value: &[u8]) {
+        if let Some(id) = self.selector.registry().id(key) {
+            self.learn(&id, value, Metadata::decode(value).ok().as_ref());
         }
-        of_container.or(own)
+    }
+
+    fn learn(&mut self, id: &ObjectId, value: &[u8], metadata: Option<&Metadata>) {
+        if let Some(deletion) = self.open.get_mut(id).filter(|deletion| !deletion.has_value) {
+            (deletion.facts, deletion.has_value) = (Facts::of(id, value), true);
+            deletion.is_selected &= self.selector.accepts(id, metadata) != Some(false);
+        }
+    }
+
+    fn close(&mut self, deletion: Deletion) {
+        if !deletion.is_routine(&self.selector) {
+            self.closed.push(deletion);
+        }
+    }
+
+    /// Forgets the deletions that have nothing to do with a selected one. If too many are left, the search ends here.
+    fn make_room(&mut self, now: Step) {
+        let all = self.open.values().chain(&self.closed);
+        let selected = all.filter(|deletion| deletion.is_selected && !deletion.is_routine(&self.selector));
+        let times: BTreeSet<_> = selected
+            .map(|deletion| deletion.first.time)
+            .chain([now.time])
+            .collect();
+        let is_near = |deletion: &Deletion| {
+            let time = deletion.first.time;
+            let mut later = times.range(time.saturating_sub(NEARBY).unwrap_or(time)..);
+            !deletion.is_routine(&self.selector)
+                && later
+                    .next()
+                    .is_some_and(|other| other.duration_since(time) <= NEARBY)
+        };
+        self.open.retain(|_, deletion| is_near(deletion));
+        self.closed.retain(is_near);
+        self.cut_off = (self.open.len() + self.closed.len() > MAX_DELETIONS / 4 * 3).then_some(now);
+    }
+
+    /// Whether changes up to this time can't alter the result. Unless objects are named, any deletion may be the one that
+    /// is meant, so the search reads the whole log.
+    pub fn is_complete(&self, time: Timestamp) -> bool {
+        let has_all_names = !self.named.is_empty() && self.selector.unmatched(&self.named.iter()).is_empty();
+        self.cut_off.is_some()
+            || (has_all_names && self.undated.is_empty() && self.needed.duration_since(time) > MAX_CLOCK_SKEW)
+    }
+
+    /// Ends the search, because the changes before this revision and time are unknown. Reading on could find an earlier
+    /// deletion of the same name.
+    pub fn cut_off(&mut self, revision: i64, time: Timestamp) {
+        self.cut_off.get_or_insert(Step { revision, time });
+    }
+
+    pub fn finish(mut self) -> Accidents {
+        for deletion in std::mem::take(&mut self.open).into_values() {
+            self.close(deletion);
+        }
+        Accidents::new(&self.selector, self.closed, &self.hidden_updates, self.cut_off)
     }
 }

@@ -207,7 +207,11 @@ impl RestoreKeys {
         let result = progress.result.restore_keys.insert(with_report(saved, *done));
         result.exact = config.exact;
         let (summary, has_changes) = (summary(result, config), result.changed.count > 0);
+        let has_problems = result.problems.count > 0;
         progress.message.clone_from(&summary);
+        if config.consent.is_some() && has_problems {
+            return Err(TaskError::permanent(ERROR_CODE, "ObjectsMissing", summary));
+        }
         if config.exact == Some(true) && config.consent.is_some() && has_changes {
             let message = format!(
                 "{summary}. Clients changed keys after the preview, so the keys under the \
@@ -263,6 +267,10 @@ fn request(task: &EtcdOpsTask, config: &RestoreKeysConfig, undo_revision: Option
             namespace: objects.namespace.unwrap_or_default(),
             all_namespaces: objects.all_namespaces == Some(true),
             etcd_prefix: objects.etcd_prefix,
+            label_selector: objects.label_selector,
+            helm_release: objects.helm_release,
+            partial: objects.partial == Some(true),
+            known_keys: objects.known_keys.unwrap_or_default(),
         }),
         point: config.at.as_ref().map(point_request),
         overwrite: config.overwrite == Some(true),
@@ -272,6 +280,7 @@ fn request(task: &EtcdOpsTask, config: &RestoreKeysConfig, undo_revision: Option
             revision: consent.revision,
             source_revision: consent.source_revision,
             digest: consent.digest,
+            last_deletion_revision: consent.last_deletion_revision.unwrap_or(0),
         }),
         start_revision: undo_revision.unwrap_or_default(),
         request_id: task.uid().unwrap_or_default(),
@@ -290,9 +299,11 @@ fn with_report(saved: RestoreKeysResult, report: proto::RestoreKeysResult) -> Re
             revision: preview.revision,
             source_revision: preview.source_revision,
             digest: preview.digest,
+            last_deletion_revision: Some(preview.last_deletion_revision).filter(|revision| *revision > 0),
         }),
         created: group(report.created),
         overwritten: group(report.overwritten),
+        repaired: group(report.repaired),
         deleted: group(report.deleted),
         identical: group(report.identical),
         different: group(report.different),
@@ -300,6 +311,9 @@ fn with_report(saved: RestoreKeysResult, report: proto::RestoreKeysResult) -> Re
         changed: group(report.changed),
         kinds: report.kinds.into_iter().collect(),
         problems: group(report.problems),
+        left_out: KeyGroup {
+            count: report.left_out,
+        },
         warnings: report.warnings,
         ..saved
     }

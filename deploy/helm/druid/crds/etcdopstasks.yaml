@@ -596,7 +596,7 @@ spec:
                     description: Writes keys from the backups into the running cluster.
                     properties:
                       at:
-                        description: "The state to take the keys from. Optional only with `objects`: each object is then taken from just before its last deletion began."
+                        description: "The state to take the keys from. Optional only with `objects`: they are then taken from the moment before the accident that has deleted them."
                         properties:
                           revision:
                             description: The state after this revision.
@@ -646,6 +646,10 @@ spec:
                             maxLength: 64
                             minLength: 1
                             type: string
+                          lastDeletionRevision:
+                            description: "With `objects`: the last revision whose deletions are undone. Unset while a deletion goes on."
+                            format: int64
+                            type: integer
                           revision:
                             description: The running cluster's revision at the preview.
                             format: int64
@@ -680,11 +684,34 @@ spec:
                             description: "kube-apiserver's flag `--etcd-prefix`. Default: `/registry`."
                             maxLength: 4096
                             type: string
+                          helmRelease:
+                            description: "With `namespace` alone: the objects and the records of this Helm release, including those outside of the namespace."
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          knownKeys:
+                            description: >-
+                              Encryption keys that the API server still has, although no object uses them,
+                              such as `aescbc:key1`.
+                            items:
+                              maxLength: 2048
+                              minLength: 1
+                              type: string
+                            maxItems: 16
+                            type: array
+                          labelSelector:
+                            description: Only the objects with these labels, such as `app=web`.
+                            maxLength: 4096
+                            minLength: 1
+                            type: string
                           namespace:
                             description: The namespace of the objects. Without `select`, the Namespace is restored too.
                             maxLength: 63
                             minLength: 1
                             type: string
+                          partial:
+                            description: "Writes the other objects if some can't be restored. The task still fails. Default: false, nothing is written then."
+                            type: boolean
                           select:
                             description: "kubectl's arguments, such as `deploy/web` or `secrets`. Default: all objects but Events and Leases."
                             items:
@@ -1401,6 +1428,16 @@ spec:
                             format: int64
                             type: integer
                         type: object
+                      leftOut:
+                        description: >-
+                          Those of the `problems` that keep the restore from writing anything, unless
+                          `objects.partial` is set.
+                        properties:
+                          count:
+                            description: The number of keys.
+                            format: int64
+                            type: integer
+                        type: object
                       overwritten:
                         description: Keys that had another value, and would be written, or were.
                         properties:
@@ -1426,6 +1463,10 @@ spec:
                             maxLength: 64
                             minLength: 1
                             type: string
+                          lastDeletionRevision:
+                            description: "With `objects`: the last revision whose deletions are undone. Unset while a deletion goes on."
+                            format: int64
+                            type: integer
                           revision:
                             description: The running cluster's revision at the preview.
                             format: int64
@@ -1444,6 +1485,14 @@ spec:
                         type: object
                       problems:
                         description: "With `objects`: objects that can't be restored as they were. `druidctl objects restore` names them with the cause."
+                        properties:
+                          count:
+                            description: The number of keys.
+                            format: int64
+                            type: integer
+                        type: object
+                      repaired:
+                        description: "With `objects`: those whose deletion would be called off, or that would get their owners or their claim back."
                         properties:
                           count:
                             description: The number of keys.

@@ -12,13 +12,15 @@ use testkit::standalone::wait_for;
 
 use super::{ControlPlane, SHOP, apply, arguments, items};
 
+/// Longer than the pause within which deletions count as one accident.
+pub(super) const BETWEEN_ACCIDENTS: Duration = Duration::from_secs(3);
 const KINDS: &str = "deploy,sts,pvc,svc,ing,sa,role,rolebinding,secret,cm,cronjob,widget";
 
 impl ControlPlane {
     /// Starts all controllers and the scheduler, and the shop with a chain of three owners.
     async fn with_shop(encrypted: &[&str]) -> Result<Self> {
         let mut plane = Self::start(encrypted).await?;
-        plane.api.start_controllers(&["*"])?;
+        plane.api.start_elected_controllers()?;
         plane.api.start_scheduler()?;
         apply(&plane.api, SHOP)?;
         plane.create_dependent("child", "widget/a")?;
@@ -90,13 +92,20 @@ impl ControlPlane {
 }
 
 async fn a_namespace_comes_back(encrypted: &[&str], is_killed: bool) -> Result<()> {
-    let plane = ControlPlane::with_shop(encrypted).await?;
+    let mut plane = ControlPlane::with_shop(encrypted).await?;
     plane.kubectl("delete -n shop secret/db-admin")?;
+    sleep(BETWEEN_ACCIDENTS);
     let before = plane.shop()?;
     plane.kubectl("delete namespace shop")?;
 
     let refusal = plane.refusal("restore -n shop secret/db --yes")?;
     ensure!(refusal.contains("the namespace shop doesn't exist"), "{refusal}");
+    let hides_lease = encrypted == ["*.*"];
+    if hides_lease {
+        let refusal = plane.refusal("restore namespace/shop --yes")?;
+        ensure!(refusal.contains("stop each kube-controller-manager"), "{refusal}");
+        plane.api.stop_elected_controllers();
+    }
     plane.under_a_writer(|| {
         if is_killed {
             let mut command = plane.etcd.command(&arguments("restore namespace/shop --yes"))?;
@@ -120,9 +129,16 @@ async fn a_namespace_comes_back(encrypted: &[&str], is_killed: bool) -> Result<(
             );
         }
         let report = plane.objects("restore namespace/shop --yes")?;
-        ensure!(report.starts_with("wrote "), "{report}");
+        // The Namespace is written last, so the killed command has left nothing to write.
+        ensure!(
+            report.contains(if is_killed { "nothing to write" } else { "wrote " }),
+            "{report}"
+        );
         Ok(())
     })?;
+    if hides_lease {
+        plane.api.start_elected_controllers()?;
+    }
     wait_for(|| plane.runs_shop())?;
     sleep(Duration::from_mins(2));
     assert_eq!(plane.shop()?, before);
@@ -169,7 +185,7 @@ async fn single_objects_come_back_and_obstacles_are_named() -> Result<()> {
         ["aHVudGVyMg==", "bmV3"]
     );
 
-    // Each object has a point of its own, and a full snapshot lies between them.
+    // A full snapshot lies between two accidents.
     plane.kubectl(r#"patch -n shop secret/db -p {"metadata":{"finalizers":["example.com/slow"]}}"#)?;
     plane.kubectl("delete -n shop secret/db --wait=false")?;
     plane.kubectl(r#"patch -n shop secret/db --type=merge -p {"metadata":{"finalizers":null}}"#)?;
@@ -190,15 +206,30 @@ async fn single_objects_come_back_and_obstacles_are_named() -> Result<()> {
         );
         Ok(())
     })?;
-    let report = plane.objects("restore -n shop --yes")?;
+    let question = plane.refusal("restore -n shop --yes")?;
+    ensure!(question.contains("2 deletions could be meant"), "{question}");
+    let point = question.split_whitespace().nth(1).context("no choice")?;
+    let log = plane.objects("log -n shop --deleted --since 1h")?;
+    let newest = log.lines().nth(1).unwrap_or_default();
+    ensure!(
+        newest.contains(point) && newest.ends_with("Secret shop/db-admin"),
+        "{log}"
+    );
+
+    let restore = format!("restore -n shop --at={point} --yes");
+    let (is_done, report) = plane.attempt(&restore)?;
     for problem in [
-        "Service shop/web is left out: Service default/thief now uses its node port 30080",
-        "widgets.example.com shop/a has been created again",
-        "ConfigMap shop/child is left out: its owner Widget a",
-        "wrote 2 objects",
+        "Service shop/web can't be restored: Service default/thief now uses its node port 30080",
+        "widgets.example.com shop/a can't be restored: it has been created again",
+        "ConfigMap shop/child can't be restored: its owner Widget a",
+        "nothing was written",
     ] {
-        ensure!(report.contains(problem), "{report}");
+        ensure!(!is_done && report.contains(problem), "{report}");
     }
+    ensure!(password(&plane, "db-admin").is_err());
+    let (is_done, report) = plane.attempt(&format!("{restore} --partial"))?;
+    ensure!(!is_done && report.contains("wrote 1 object"), "{report}");
+    plane.objects("restore -n shop secret/db --yes")?;
     assert_eq!(
         [password(&plane, "db")?, password(&plane, "db-admin")?],
         ["aHVudGVyMg==", "bGFzdA=="]
@@ -206,6 +237,12 @@ async fn single_objects_come_back_and_obstacles_are_named() -> Result<()> {
     assert_eq!(
         plane.kubectl("get -n shop secret/db -o jsonpath={.metadata.deletionTimestamp}")?,
         ""
+    );
+    let log = plane.objects("log -n shop secret/db")?;
+    let newest = log.lines().find(|line| line.contains("create"));
+    ensure!(
+        newest.is_some_and(|line| line.ends_with("druid-restore")),
+        "{log}"
     );
     Ok(())
 }

@@ -34,8 +34,8 @@ pub struct RestoreKeysConfig {
     pub key: Option<String>,
     /// Objects of a Kubernetes cluster whose API server uses this Etcd.
     pub objects: Option<ObjectSelection>,
-    /// The state to take the keys from. Optional only with `objects`: each object is then taken from just before its
-    /// last deletion began.
+    /// The state to take the keys from. Optional only with `objects`: they are then taken from the moment before the
+    /// accident that has deleted them.
     pub at: Option<RestorePoint>,
     /// Also writes keys that exist with another value. Default: false, only missing keys are written.
     pub overwrite: Option<bool>,
@@ -65,6 +65,17 @@ pub struct ObjectSelection {
     /// kube-apiserver's flag `--etcd-prefix`. Default: `/registry`.
     #[schemars(length(max = 4096))]
     pub etcd_prefix: Option<String>,
+    /// Only the objects with these labels, such as `app=web`.
+    #[schemars(length(min = 1, max = 4096))]
+    pub label_selector: Option<String>,
+    /// With `namespace` alone: the objects and the records of this Helm release, including those outside of the namespace.
+    #[schemars(length(min = 1, max = 253))]
+    pub helm_release: Option<String>,
+    /// Writes the other objects if some can't be restored. The task still fails. Default: false, nothing is written then.
+    pub partial: Option<bool>,
+    /// Encryption keys that the API server still has, although no object uses them, such as `aescbc:key1`.
+    #[schemars(length(max = 16), inner(length(min = 1, max = 2048)))]
+    pub known_keys: Option<Vec<String>>,
 }
 
 /// The two states that a preview has compared.
@@ -84,6 +95,9 @@ pub struct KeysPreview {
     /// Hash of the prefix, of `overwrite` and `exact`, and of the names and revisions of those keys. Values aren't part of it.
     #[schemars(length(min = 1, max = 64))]
     pub digest: String,
+    /// With `objects`: the last revision whose deletions are undone. Unset while a deletion goes on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_deletion_revision: Option<i64>,
 }
 
 /// What becomes of the keys that the prefix had at the point. Each of them is in one group.
@@ -101,6 +115,9 @@ pub struct RestoreKeysResult {
     /// Keys that had another value, and would be written, or were.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub overwritten: KeyGroup,
+    /// With `objects`: those whose deletion would be called off, or that would get their owners or their claim back.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
+    pub repaired: KeyGroup,
     /// With `exact`: keys that didn't exist below the prefix at the restore point, and that would be deleted, or were.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub deleted: KeyGroup,
@@ -124,6 +141,9 @@ pub struct RestoreKeysResult {
     /// cause.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
     pub problems: KeyGroup,
+    /// Those of the `problems` that keep the restore from writing anything, unless `objects.partial` is set.
+    #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "is_default")]
+    pub left_out: KeyGroup,
     /// What to know about the backups that were read, for example that they end before the point.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = RestoreKeysResult::MAX_WARNINGS), inner(length(max = RestoreKeysResult::MAX_WARNING_LENGTH)))]
@@ -141,7 +161,7 @@ impl RestoreKeysConfig {
         if self.objects.is_some() { "objects" } else { "keys" }
     }
 
-    /// Whether objects are taken from before their deletions, and so not from one revision.
+    /// Whether the restore has to find the moment before the deletion by itself.
     pub fn is_undelete(&self) -> bool {
         self.at
             .as_ref()
@@ -155,7 +175,9 @@ impl RestoreKeysResult {
 
     /// The number of keys that would be written, or were.
     pub fn written(&self) -> i64 {
-        self.created.count.saturating_add(self.overwritten.count)
+        [&self.created, &self.overwritten, &self.repaired]
+            .iter()
+            .fold(0, |sum, group| sum.saturating_add(group.count))
     }
 }
 

@@ -109,7 +109,7 @@ impl LogSink for Lines {
         }
     }
 
-    fn finish(mut self, is_complete: bool) -> Result<Exit, CliError> {
+    async fn finish(mut self, _: &SourceArgs, is_complete: bool) -> Result<Exit, CliError> {
         self.print_folded(None)?;
         self.log
             .finish(is_complete.then_some("the backups contain no matching change to these keys"))

@@ -18,8 +18,8 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct SpanArgs {
-    /// Only changes after this revision, time or snapshot.
-    #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
+    /// Only changes after this revision, time or snapshot, or within a duration like 1h.
+    #[arg(long, value_name = "POINT", value_parser = time_flags::since)]
     since: Option<Point>,
     /// Only changes up to this revision, time or snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
@@ -34,7 +34,7 @@ pub(in crate::cli) trait LogSink: Send + 'static {
     fn add(&mut self, item: LogItem) -> Result<(), CliError>;
 
     /// Prints what is left. This is also called after an error, so that what was found isn't lost.
-    fn finish(self, is_complete: bool) -> Result<Exit, CliError>;
+    async fn finish(self, source: &SourceArgs, is_complete: bool) -> Result<Exit, CliError>;
 }
 
 pub(in crate::cli) async fn read(
@@ -68,7 +68,7 @@ pub(in crate::cli) async fn read(
             tokio::task::spawn_blocking(work).await?
         }
     };
-    let finished = sink.finish(read.is_ok());
+    let finished = sink.finish(args, read.is_ok()).await;
     read.and(finished)
 }
 

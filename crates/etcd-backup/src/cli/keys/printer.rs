@@ -2,7 +2,8 @@
 
 use std::{
     fmt,
-    io::{self, Write as _},
+    fs::File,
+    io::{self, Seek as _, Write as _},
     sync::Arc,
 };
 
@@ -23,14 +24,43 @@ pub(in crate::cli) struct Printer {
     buffer: Vec<u8>,
     /// Progress that is shown at the same time.
     bar: Option<Arc<ProgressBar>>,
+    /// Takes the output while that has to wait for what comes before it.
+    held: Option<File>,
 }
 
 impl Printer {
     pub(in crate::cli) fn beside(bar: Arc<ProgressBar>) -> Self {
         Self {
-            buffer: Vec::new(),
             bar: Some(bar),
+            ..Self::default()
         }
+    }
+
+    /// Keeps all output in this temporary file until it is [released](Self::release).
+    pub(in crate::cli) fn hold(&mut self, file: File) {
+        self.held = Some(file);
+    }
+
+    /// Prints the `heading`, which has to be escaped, and then the output that was held.
+    pub(in crate::cli) fn release(&mut self, heading: &str) -> Result<(), CliError> {
+        self.flush()?;
+        let held = self.held.take();
+        self.bytes(heading.as_bytes())?;
+        self.flush()?;
+        if let Some(mut held) = held {
+            held.rewind().map_err(unreadable)?;
+            self.show(|| io::copy(&mut held, &mut io::stdout()).map(drop))?;
+        }
+        Ok(())
+    }
+
+    fn show(&self, print: impl FnOnce() -> io::Result<()>) -> Result<(), CliError> {
+        let print = || print().and_then(|()| io::stdout().flush());
+        let printed = match &self.bar {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        };
+        printed.map_err(failed)
     }
 
     /// The text has to be escaped.
@@ -57,14 +87,14 @@ impl Printer {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let write = || {
-            io::stdout()
+        let written = match &mut self.held {
+            Some(file) => file
                 .write_all(&self.buffer)
-                .and_then(|()| io::stdout().flush())
+                .map_err(CliError::io("write a temporary file")),
+            None => self.show(|| io::stdout().write_all(&self.buffer)),
         };
-        let written = self.bar.as_ref().map_or_else(write, |bar| bar.suspend(write));
         self.buffer.clear();
-        written.map_err(failed)
+        written
     }
 }
 

@@ -4,7 +4,7 @@ use std::{
     env,
     fs::File,
     ops::ControlFlow,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -71,21 +71,30 @@ pub(in crate::cli) struct PointsArgs {
     to: Option<Point>,
 }
 
-pub(in crate::cli) enum Source {
+/// Where keys are read.
+#[derive(Debug, Clone)]
+pub enum Source {
     Store(Arc<SnapshotStore>),
-    File(SnapshotFile),
+    File(Arc<SnapshotFile>),
+}
+
+impl Source {
+    /// The `file`, or else the store.
+    pub fn open(store: &StoreArgs, file: Option<&Path>) -> Result<Self, CliError> {
+        let Some(path) = file else {
+            return store.open().map(Self::Store);
+        };
+        Ok(Self::File(Arc::new(SnapshotFile {
+            _lock: open_database(path)?,
+            path: path.to_owned(),
+            encryption: store.encryption(),
+        })))
+    }
 }
 
 impl SourceArgs {
     pub(in crate::cli) fn open(&self) -> Result<Source, CliError> {
-        let Some(path) = &self.db else {
-            return self.store.open().map(Source::Store);
-        };
-        Ok(Source::File(SnapshotFile {
-            _lock: open_database(path)?,
-            path: path.clone(),
-            encryption: self.store.encryption(),
-        }))
+        Source::open(&self.store, self.db.as_deref())
     }
 
     /// The rules of a rewind, except that no cluster is to start on the data.
@@ -130,7 +139,7 @@ impl SourceArgs {
         let (query, _bar) = self.query(selection);
         match self.open()? {
             Source::File(file) => Ok((
-                query.state(file.chain()?, SnapshotFile::target(point)?).await?,
+                file.state(&query, SnapshotFile::target(point)?).await?,
                 Vec::new(),
             )),
             Source::Store(store) => {
@@ -156,8 +165,8 @@ impl SourceArgs {
                 if keys::precedes(from, to) {
                     return Ok((query.differences(file.chain()?, [from, to]).await?, Vec::new()));
                 }
-                let earlier = query.state(file.chain()?, from).await?;
-                let later = query.state(file.chain()?, to).await?;
+                let earlier = file.state(&query, from).await?;
+                let later = file.state(&query, to).await?;
                 Ok((Differences::between(earlier, later), Vec::new()))
             }
             Source::Store(store) => {
@@ -174,7 +183,8 @@ impl SourceArgs {
     }
 }
 
-pub(in crate::cli) struct SnapshotFile {
+#[derive(Debug)]
+pub struct SnapshotFile {
     path: PathBuf,
     encryption: snapstore::Encryption,
     _lock: File,
@@ -185,8 +195,12 @@ impl SnapshotFile {
         packing::chain_of(&self.path, self.encryption.clone()).map(of_unknown_size)
     }
 
+    pub async fn state(&self, query: &Query, target: RestoreTarget) -> Result<Keys, CliError> {
+        Ok(query.state(self.chain()?, target).await?)
+    }
+
     /// A file has no times, and no other snapshots.
-    pub(in crate::cli) fn target(point: Option<&Point>) -> Result<RestoreTarget, CliError> {
+    pub fn target(point: Option<&Point>) -> Result<RestoreTarget, CliError> {
         match point {
             None => Ok(RestoreTarget::Latest),
             Some(Point::Revision(revision)) => Ok(RestoreTarget::Revision(*revision)),

@@ -1,6 +1,6 @@
 //! `objects get`: one object as kubectl prints it, or several as a List for `kubectl apply`.
 
-use kube_storage::{Match, Selector, undelete::Candidates, view};
+use kube_storage::{Match, Selector, view};
 use serde_json::json;
 use user_input::time_flags::{self, Point};
 
@@ -73,13 +73,14 @@ fn print_list(
     syntax: Syntax,
     documents: &mut Documents<'_>,
 ) -> Result<Vec<String>, CliError> {
-    let mut candidates = Candidates::new(selector.clone());
+    let (mut derived, mut named) = (view::Derived::default(), Vec::new());
     keys.rewind().map_err(unreadable)?;
     for entry in &mut keys {
         let (key, version) = entry.map_err(unreadable)?;
-        candidates
-            .offer(&key, &version.value)
-            .map_err(|error| CliError::Other(error.into()))?;
+        if let Some(id) = selector.registry().id(&key) {
+            derived.learn(&id, &version.value);
+            named.extend((selector.matches(&id) == Some(Match::Name)).then_some(id));
+        }
     }
     let mut count = 0;
     // kubectl creates the items in their order.
@@ -88,15 +89,19 @@ fn print_list(
         for entry in &mut keys {
             let (key, version) = entry.map_err(unreadable)?;
             let id = selector.registry().id(&key);
-            let Some(id) = id.filter(|id| view::pass(id) == pass && !candidates.is_derived(id)) else {
+            let Some(id) = id.filter(|id| view::pass(id) == pass) else {
                 continue;
             };
+            let is_implied = selector.matches(&id) == Some(Match::Contained);
+            if is_implied && derived.contains(&id, &version.value) {
+                continue;
+            }
             let decoded = documents.decode(&id, &version);
             let Ok(mut object) = decoded.inspect_err(|cause| note(&format!("{id} is left out: {cause}")))
             else {
                 continue;
             };
-            if view::has_ended(&id, &object) && selector.matches(&id) == Some(Match::Contained) {
+            if is_implied && view::has_ended(&id, &object) {
                 note(&format!(
                     "{id} is left out: it has finished, and would run again if applied"
                 ));
@@ -113,7 +118,7 @@ fn print_list(
         (Syntax::Yaml, _) => "kind: List\n".to_owned(),
         (Syntax::Json, _) => "\n    ],\n    \"kind\": \"List\"\n}\n".to_owned(),
     })?;
-    Ok(candidates.unmatched())
+    Ok(selector.unmatched(&named.iter()))
 }
 
 /// The text of an item, with the beginning of the List or the separator before it.

@@ -53,7 +53,7 @@ impl Schedule {
 
     /// Makes a delta due within this time, whatever the period is.
     pub(super) fn delta_within(&mut self, delay: Duration) {
-        self.early_delta.get_or_insert_with(|| Instant::now() + delay);
+        self.early_delta = self.early_delta.into_iter().chain([Instant::now() + delay]).min();
     }
 
     /// Waits until something is due. Cancel safe.

@@ -6,10 +6,14 @@ use std::{
 };
 
 use etcd_backup::{cli::Report, restore::RestorePoint};
+use kube_storage::undelete::Accident;
 use serde::Serialize;
 use steward_proto::v1::{KeyGroup, RestoreKeysResult};
 
 use crate::key_restore::{KeyRestore, Mode, Subject};
+
+/// How many accidents a refusal lists. `objects log --deleted` lists all.
+const MAX_CHOICES: usize = 10;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -21,14 +25,22 @@ pub(super) struct KeysReport {
     noun: &'static str,
     #[serde(skip)]
     is_undelete: bool,
+    #[serde(skip)]
+    is_partial: bool,
+    /// Whether the keys come from a file, so that nothing is known about backups of the values that are overwritten.
+    #[serde(skip)]
+    is_from_file: bool,
     /// False for a preview.
     written: bool,
-    /// The revision that the keys are taken from. For deleted objects, the last one that was searched.
+    /// The revision that the keys are taken from.
     source_revision: i64,
     /// The cluster's revision at the preview, which has the values that are overwritten.
     pub(super) cluster_revision: i64,
     created: Group,
     overwritten: Group,
+    /// For objects: those whose deletion is called off, or that get their owners or their claim back.
+    #[serde(skip_serializing_if = "Group::is_empty")]
+    repaired: Group,
     deleted: Group,
     different: Group,
     leased: Group,
@@ -40,21 +52,26 @@ pub(super) struct KeysReport {
     /// For objects: those that can't come back as they were, with a sentence in place of each name.
     #[serde(skip_serializing_if = "Group::is_empty")]
     problems: Group,
+    #[serde(skip)]
+    left_out: i64,
     warnings: Vec<String>,
+    /// The warnings that the preview has printed already.
+    #[serde(skip)]
+    known_warnings: Vec<String>,
     /// See [`Self::undo`].
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) undo: Option<String>,
+    undo: Option<String>,
 }
 
 #[derive(Serialize)]
 struct Group {
     count: i64,
-    /// The first keys, escaped.
+    /// The first keys or all objects, escaped.
     names: Vec<String>,
 }
 
 impl KeysReport {
-    pub(super) fn new(result: &RestoreKeysResult, restore: &KeyRestore, written: bool) -> Self {
+    pub(super) fn new(result: &RestoreKeysResult, restore: &KeyRestore) -> Self {
         let group = |group: &Option<KeyGroup>| {
             let KeyGroup { count, names } = group.clone().unwrap_or_default();
             Group { count, names }
@@ -66,12 +83,15 @@ impl KeysReport {
                 Subject::Keys(_) => "key",
                 Subject::Objects(_) => "object",
             },
-            is_undelete: restore.point == RestorePoint::Latest,
-            written,
+            is_undelete: restore.point == RestorePoint::Latest && restore.site.store().is_some(),
+            is_partial: matches!(&restore.subject, Subject::Objects(objects) if objects.is_partial),
+            is_from_file: restore.site.store().is_none(),
+            written: false,
             source_revision: preview.source_revision,
             cluster_revision: preview.revision,
             created: group(&result.created),
             overwritten: group(&result.overwritten),
+            repaired: group(&result.repaired),
             deleted: group(&result.deleted),
             different: group(&result.different),
             leased: group(&result.leased),
@@ -79,13 +99,25 @@ impl KeysReport {
             identical: group(&result.identical),
             kinds: result.kinds.clone().into_iter().collect(),
             problems: group(&result.problems),
+            left_out: result.left_out,
             warnings: result.warnings.clone(),
+            known_warnings: Vec::new(),
             undo: None,
         }
     }
 
+    /// The report of the writes that have followed a `preview`.
+    pub(super) fn after(self, preview: Self, undo: Option<String>) -> Self {
+        Self {
+            written: true,
+            known_warnings: preview.warnings,
+            undo,
+            ..self
+        }
+    }
+
     fn writes(&self) -> i64 {
-        self.created.count + self.overwritten.count
+        self.created.count + self.overwritten.count + self.repaired.count
     }
 
     pub(super) fn changes(&self) -> i64 {
@@ -96,8 +128,36 @@ impl KeysReport {
         self.overwritten.count + self.deleted.count > 0
     }
 
-    pub(super) fn is_inexact(&self) -> bool {
-        self.is_exact && self.changed.count > 0
+    /// Whether the restore would leave out objects, which the user hasn't allowed.
+    pub(super) fn is_refused(&self) -> bool {
+        !self.written && self.left_out > 0 && !self.is_partial
+    }
+
+    /// Why the cluster isn't as the user has asked, and won't be after the writes of a preview.
+    pub(super) fn failure(&self) -> Option<&'static str> {
+        let is_final = self.written || self.changes() == 0;
+        if self.is_refused() && !is_final {
+            Some(
+                "not all objects can be restored, so nothing was written: remove the causes above, or add --partial to restore the others",
+            )
+        } else if is_final && self.problems.count > 0 {
+            Some("not all objects are back as they were: each line above says what to do")
+        } else if self.noun == "object"
+            && !self.is_undelete
+            && self.changes() == 0
+            && self.different.count > 0
+        {
+            Some(
+                "the objects differ from those of the restore point: add --overwrite to replace their content",
+            )
+        } else if self.written && self.is_exact && self.changed.count > 0 {
+            Some(
+                "clients have changed keys after the preview, so the keys under the prefix don't match the \
+                 restore point exactly: stop the clients, and run the command again",
+            )
+        } else {
+            None
+        }
     }
 
     /// Says which flags bring back the overwritten or deleted values, which are stored in `timeline`.
@@ -135,6 +195,11 @@ impl KeysReport {
             terminal::counted(self.writes(), noun),
             self.origin()
         ));
+        if self.is_from_file && self.loses_values() {
+            lines.push(
+                "The present values aren't saved first, because --db names no store for them.".to_owned(),
+            );
+        }
         note(&lines.join("\n"));
     }
 
@@ -143,6 +208,7 @@ impl KeysReport {
             self.created.lines("Missing, to be created"),
             self.overwritten
                 .lines("With a different value, to be overwritten"),
+            self.repaired.lines("Damaged by the deletion, to be repaired"),
             self.deleted.lines("Created later, to be deleted"),
             self.different
                 .lines("With a different value, left alone without --overwrite"),
@@ -159,8 +225,16 @@ impl KeysReport {
                 counts.collect::<Vec<_>>().join(", ")
             ));
         }
-        lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
+        lines.extend(self.new_warnings());
         lines
+    }
+
+    fn new_warnings(&self) -> impl Iterator<Item = String> {
+        let new = self
+            .warnings
+            .iter()
+            .filter(|warning| !self.known_warnings.contains(warning));
+        new.map(|warning| format!("warning: {warning}"))
     }
 
     fn left_alone(&self) -> Vec<String> {
@@ -197,6 +271,7 @@ impl Report for KeysReport {
             self.preview()
         };
         if self.written {
+            lines.extend(self.new_warnings());
             let deleted = match self.deleted.count {
                 0 => String::new(),
                 count => format!(", and deleted {count}"),
@@ -212,6 +287,24 @@ impl Report for KeysReport {
         lines.extend(self.undo.clone());
         writeln!(out, "{}", lines.join("\n"))
     }
+}
+
+/// Lists the accidents that could be meant, and asks for one of them.
+pub(super) fn choices(accidents: &[Accident]) -> String {
+    for accident in accidents.iter().take(MAX_CHOICES) {
+        note(&format!(
+            "--at rev:{}  before {:.0}, when the deletion of {} began with {}",
+            accident.revision_before,
+            accident.time,
+            terminal::counted(accident.objects, "object"),
+            terminal::escape_line(&accident.first_object),
+        ));
+    }
+    format!(
+        "{} deletions could be meant, so nothing was written: name the objects, or add the --at of the one to \
+         undo. That also restores the selected objects that were deleted later",
+        accidents.len()
+    )
 }
 
 #[expect(clippy::print_stderr, reason = "standard output has only the result")]
