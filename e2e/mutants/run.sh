@@ -2,7 +2,7 @@
 # Mutation test of the steward: run.sh [NAME...], without a name: all patches in this folder. Each patch takes a
 # safeguard out of the steward, and names seeds and a violation (a regular expression). One of the seeds has to end
 # with that violation, and pass without the patch. A patch that takes out a sync names a test of `power` and its cut
-# point instead of seeds.
+# point instead of seeds, and one for the undelete names a test program and the filter of a scenario.
 #
 # A patch is applied to this checkout while its steward is built. The output of the runs is kept beside that steward.
 # shellcheck source=../cluster/lib.sh
@@ -56,8 +56,24 @@ shaker_finds() { # shaker_finds NAME: whether a seed tells the mutant from the s
   die "$1 isn't found by the seeds ${seeds[*]}"
 }
 
+scenario_finds() { # scenario_finds NAME: whether a scenario fails with the mutant. `test` runs it with the steward
+  local folder=$built/../mutant-$1 program filter violation
+  read -r program filter < <(header "$1" Scenario)
+  DRUID_PROGRAMS=mutant-$1 RUST_BACKTRACE=0 just --no-deps one "$program" "$filter" >"$folder/scenario.log" 2>&1 &&
+    die "$1 isn't found by $filter"
+  violation=$(grep -m 1 -oE "$(header "$1" Violation)" "$folder/scenario.log") ||
+    die "$1 fails in another way: see $folder/scenario.log"
+  say "$1 is found by $filter: $violation"
+}
+
 finds() { # finds NAME
-  if [[ $(header "$1" Seeds) ]]; then shaker_finds "$1"; else power_finds "$1"; fi
+  if [[ $(header "$1" Seeds) ]]; then
+    shaker_finds "$1"
+  elif [[ $(header "$1" Scenario) ]]; then
+    scenario_finds "$1"
+  else
+    power_finds "$1"
+  fi
 }
 
 just build
@@ -67,7 +83,7 @@ for name in "${names[@]}"; do
   build_mutant "$name"
 done
 cargo build --workspace
-cargo test --workspace --test shaker --test power --no-run
+cargo test --workspace --test shaker --test power --test twin --test api_server --no-run
 
 # The runs mostly wait, so they share the time.
 pids=() found=0

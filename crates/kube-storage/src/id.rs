@@ -154,6 +154,21 @@ impl ObjectId {
         ["events", LEASES].contains(&self.folder.as_str())
     }
 
+    /// Whether the object is a pod, or has pods created.
+    pub(crate) fn is_workload(&self) -> bool {
+        matches!(
+            self.folder.as_str(),
+            "controllers"
+                | "cronjobs"
+                | "daemonsets"
+                | "deployments"
+                | "replicasets"
+                | JOBS
+                | PODS
+                | STATEFUL_SETS
+        )
+    }
+
     /// Whether the object only contains data for others.
     pub(crate) fn is_passive(&self) -> bool {
         ["configmaps", "secrets"].contains(&self.folder.as_str())

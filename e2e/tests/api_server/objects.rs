@@ -1,6 +1,6 @@
 //! `etcd-steward objects` on the backups of a real API server.
 
-mod pause;
+mod controllers;
 mod reading;
 mod undelete;
 

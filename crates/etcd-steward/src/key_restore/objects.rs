@@ -212,34 +212,13 @@ impl Run<'_> {
         };
         self.live.signal(registry, begin).await?;
         let mut writer = Writer::new(self.moment, &self.live, site.limits, self.progress);
-        let (plan, examination) = if plan.needs_pause {
-            let pause = Controllers::find(&self.live, registry).await?.pause().await?;
-            let written = tokio::select! {
-                Err(lost) = pause.hold() => Err(lost),
-                written = Box::pin(self.write_in_pause(plan, is_partial, &pause, &mut writer)) => written,
-            };
-            pause.release().await;
-            let plan = written?;
-            self.progress
-                .report("waiting for Kubernetes' controllers", 0, 0, "objects");
-            (plan, pause.await_examination().await?)
-        } else {
-            (
-                self.write(plan, self.options.clone(), None, &mut writer).await?,
-                Examination::Done,
-            )
-        };
-        sleep(REACTION_TIME).await;
-        let mut outcome =
-            Outcome::written(&plan, &writer.written, self.moment, self.restore.attempts_began());
-        let binds = examination == Examination::Done;
-        outcome.add_problems(self.check(&writer.expected, writer.revision, binds).await?);
-        outcome.add_examination(examination);
+        let outcome = Box::pin(self.write_and_check(plan, is_partial, &mut writer)).await;
         let end = Marker::End {
             written: writer.written.len(),
-            problems: outcome.problems.len(),
+            problems: outcome.as_ref().map_or(1, |outcome| outcome.problems.len()),
         };
-        let revision = self.live.signal(registry, end).await?;
+        let signaled = self.live.signal(registry, end).await;
+        let (mut outcome, revision) = (outcome?, signaled?);
         if site.lags_behind(revision).await.unwrap_or(true) {
             outcome.warnings.push(
                 "the backups don't contain this restore yet: wait for the next delta before you compare them"
@@ -247,6 +226,39 @@ impl Run<'_> {
             );
         }
         Ok(outcome.into_result(self.preview.clone()))
+    }
+
+    async fn write_and_check(
+        &self,
+        plan: Plan,
+        is_partial: bool,
+        writer: &mut Writer<'_>,
+    ) -> Result<Outcome, KeyRestoreError> {
+        let (plan, examination) = if plan.needs_pause {
+            let pause = Controllers::find(&self.live, self.moment.registry())
+                .await?
+                .pause()
+                .await?;
+            let written = tokio::select! {
+                Err(lost) = pause.hold() => Err(lost),
+                written = Box::pin(self.write_in_pause(plan, is_partial, &pause, writer)) => written,
+            };
+            pause.release().await;
+            let plan = written?;
+            self.progress
+                .report("waiting for Kubernetes' controllers", 0, 0, "objects");
+            (plan, pause.await_examination().await?)
+        } else {
+            let plan = self.write(plan, self.options.clone(), None, writer).await?;
+            (plan, Examination::Done)
+        };
+        sleep(REACTION_TIME).await;
+        let mut outcome =
+            Outcome::written(&plan, &writer.written, self.moment, self.restore.attempts_began());
+        let binds = examination == Examination::Done;
+        outcome.add_problems(self.check(&writer.expected, writer.revision, binds).await?);
+        outcome.add_examination(examination);
+        Ok(outcome)
     }
 
     /// Waits until the controllers have stopped, and writes what is missing then.

@@ -102,7 +102,9 @@ pub(crate) fn shorten(result: &mut RestoreKeysResult) {
     } = result;
     let groups = [created, overwritten, repaired, identical, different].map(|group| (group, MAX_NAMES));
     for (group, most) in groups.into_iter().chain([(problems, MAX_PROBLEMS)]) {
-        group.iter_mut().for_each(|group| group.names.truncate(most));
+        if let Some(group) = group {
+            group.names.truncate(most);
+        }
     }
 }
 

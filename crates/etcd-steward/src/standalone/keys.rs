@@ -246,7 +246,9 @@ fn explained(error: KeyRestoreError) -> CliError {
             failed(report::choices(&accidents))
         }
         KeyRestoreError::LeftOut(ref problems) => {
-            problems.iter().for_each(|problem| note(&problem.to_string()));
+            for problem in problems {
+                note(&problem.to_string());
+            }
             failed(error)
         }
         error => failed(error),

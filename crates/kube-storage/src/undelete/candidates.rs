@@ -68,6 +68,8 @@ pub struct Candidates {
     /// The Leases of the API servers.
     pub(super) api_servers: BTreeMap<ObjectId, Facts>,
     offers: HashSet<Tie>,
+    /// The ties of the candidates, and of the Leases, which are never restored but have owners too.
+    pub(super) ties: HashSet<Tie>,
     /// `None` if the user has chosen the moment, or if the accident goes on.
     pub(super) impact: Option<Impact>,
     has_grown: bool,
@@ -82,6 +84,7 @@ impl Candidates {
             namespaces: HashSet::new(),
             api_servers: BTreeMap::new(),
             offers: HashSet::new(),
+            ties: HashSet::new(),
             impact,
             has_grown: true,
         }
@@ -90,7 +93,7 @@ impl Candidates {
     /// Whether a key is to be [offered](Self::offer).
     pub fn concerns(selector: &Selector, key: &[u8]) -> bool {
         let id = selector.registry().id(key);
-        selector.contains(key) || id.is_some_and(|id| !id.is_noise() || is_api_server(&id))
+        selector.contains(key) || id.is_some_and(|id| !id.is_noise() || id.folder == LEASES)
     }
 
     /// Whether all keys are to be offered again, because the last pass has found parents.
@@ -110,7 +113,13 @@ impl Candidates {
         } else if is_api_server(&id) {
             self.api_servers.insert(id.clone(), Facts::of(&id, stored.value));
         }
-        let Some(role) = self.role(&id, stored).filter(|role| known < Some(*role)) else {
+        let metadata = Metadata::decode(stored.value).ok();
+        let ties = facts::ties(&id, metadata.as_ref());
+        let role = self.role(&id, stored.key, metadata.as_ref(), &ties);
+        if role.is_some() || id.is_noise() {
+            self.ties.extend(ties);
+        }
+        let Some(role) = role.filter(|role| known < Some(*role)) else {
             return Ok(());
         };
         let facts = Facts::of(&id, stored.value);
@@ -132,9 +141,7 @@ impl Candidates {
         Ok(())
     }
 
-    fn role(&self, id: &ObjectId, stored: Stored<'_>) -> Option<Role> {
-        let metadata = Metadata::decode(stored.value).ok();
-        let metadata = metadata.as_ref();
+    fn role(&self, id: &ObjectId, key: &[u8], metadata: Option<&Metadata>, ties: &[Tie]) -> Option<Role> {
         let selected = self
             .selector
             .matches(id)
@@ -142,7 +149,6 @@ impl Candidates {
                 Some(is_accepted) => is_accepted.then_some(Role::Selected(by)),
                 None => Some(Role::Suspect),
             });
-        let ties = facts::ties(id, metadata);
         let tied = ties
             .iter()
             .filter(|tie| !id.is_noise() && self.offers.contains(tie))
@@ -153,7 +159,7 @@ impl Candidates {
         let is_hit = || {
             self.impact
                 .as_ref()
-                .is_none_or(|impact| impact.keys.contains(stored.key))
+                .is_none_or(|impact| impact.keys.contains(key))
         };
         let roles = selected
             .into_iter()

@@ -170,6 +170,18 @@ impl Facts {
         matches!(self.life, Life::Terminating(_))
     }
 
+    /// Whether this is a volume whose storage Kubernetes is deleting, or has deleted.
+    pub(super) fn is_reclaimed(&self) -> bool {
+        matches!(
+            self.special,
+            Special::Volume {
+                claim: Some((_, Some(_))),
+                is_retained: false,
+                is_free: true
+            }
+        )
+    }
+
     pub(super) fn addresses(&self) -> &[String] {
         match &self.special {
             Special::Service { addresses, .. } => addresses,
@@ -263,9 +275,8 @@ fn is_ephemeral(claim: &ObjectId, pod: &Owner) -> bool {
 }
 
 fn helm_status<'a>(id: &ObjectId, metadata: &'a Metadata) -> Option<&'a str> {
-    id.recorded_release()
-        .and(metadata.labels.get("status"))
-        .map(String::as_str)
+    id.recorded_release()?;
+    metadata.labels.get("status").map(String::as_str)
 }
 
 fn content(mut object: Value) -> u64 {

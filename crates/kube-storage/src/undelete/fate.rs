@@ -156,7 +156,10 @@ impl<'a> Fates<'a> {
         // A claim in use may have been terminating for longer than the backups reach.
         let is_wanted =
             stored.life == Life::Alive || (live.is_terminating() && id.holds_data() && object.is_named());
-        if live.life != Life::Alive && is_wanted {
+        if live.is_terminating() && live.is_reclaimed() {
+            // A provisioner deletes the object after the storage.
+            Fate::Unneeded
+        } else if live.life != Life::Alive && is_wanted {
             Fate::Write(Action::Rescue)
         } else if live.content == stored.content {
             if is_selected {

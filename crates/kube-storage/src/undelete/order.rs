@@ -15,22 +15,11 @@ use std::collections::HashMap;
 use super::{candidates::Candidate, facts::Tie, fate::Action};
 use crate::{
     edit::{self, Edit},
-    id::{ACCOUNTS, ObjectId, PODS, STATEFUL_SETS},
+    id::{ACCOUNTS, ObjectId},
 };
 
 /// How many owners of owners are followed. References may form a cycle.
 const MAX_GENERATIONS: usize = 8;
-
-const WORKLOADS: [&str; 8] = [
-    "controllers",
-    "cronjobs",
-    "daemonsets",
-    "deployments",
-    "jobs",
-    PODS,
-    "replicasets",
-    STATEFUL_SETS,
-];
 
 /// One put.
 #[derive(Debug, Clone)]
@@ -91,7 +80,7 @@ impl Rank {
     fn of(id: &ObjectId) -> Self {
         match id.folder.as_str() {
             ACCOUNTS => Self::Account,
-            folder if WORKLOADS.contains(&folder) => Self::Workload,
+            _ if id.is_workload() => Self::Workload,
             _ if id.is_container() => Self::Container,
             _ if id.definition().is_some() => Self::Custom,
             _ if id.recorded_release().is_some() => Self::Record,
@@ -132,7 +121,9 @@ pub(super) fn families(writes: Vec<(Write, &Candidate)>) -> Vec<Family> {
     for (at, (_, object)) in writes.iter().enumerate() {
         for tie in &object.facts.ties {
             if let Some(all) = parents.get_mut(tie) {
-                all.iter().for_each(|parent| heads.join(at, *parent));
+                for parent in &*all {
+                    heads.join(at, *parent);
+                }
                 // From now on, one of these parents stands for all.
                 all.truncate(1);
             }

@@ -1,7 +1,5 @@
 //! Makes the plan of a restore from the fates of all objects.
 
-use std::collections::HashSet;
-
 use serde_json::{Value, json};
 
 use super::{
@@ -263,15 +261,21 @@ impl Fates<'_> {
     }
 
     fn need_pause(&self) -> bool {
-        let objects = &self.candidates.objects;
-        let ties: HashSet<_> = objects.values().flat_map(|object| &object.facts.ties).collect();
+        let Candidates {
+            objects,
+            ties,
+            impact,
+            ..
+        } = self.candidates;
         let may_be_owner = |id: &ObjectId| {
-            let is_owned = |tie| match tie {
-                &Tie::Owner(_) => ties.contains(tie),
-                &Tie::Possible(_) => ties.contains(tie) && !id.is_passive(),
+            let is_owned = |tie: &Tie| match tie {
+                Tie::Owner(_) => ties.contains(tie),
+                Tie::Possible(_) => ties.contains(tie) && !id.is_passive(),
                 _ => false,
             };
-            objects[id].facts.offers.iter().any(is_owned)
+            // Much may have happened between a moment that the user has chosen and the deletion.
+            let may_have_become_one = impact.is_none() && (id.is_workload() || id.definition().is_some());
+            may_have_become_one || objects[id].facts.offers.iter().any(is_owned)
         };
         self.all.iter().any(|(id, fate)| match fate {
             // Only a garbage collector that starts anew notices that the replaced object's dependents have lost their owner.
@@ -309,6 +313,15 @@ impl Fates<'_> {
                 "these objects are encrypted or unreadable, so Druid can't check whether their owners exist, or \
                  whether their deletion had begun",
                 of(&|id, fate, object| is_hidden(fate, object) && id.recorded_release().is_none()),
+            ),
+            (
+                "these volumes have been released, so their reclaim policy may be deleting their storage: check the data",
+                of(&|id, _, _| {
+                    self.cluster
+                        .objects
+                        .get(id)
+                        .is_some_and(|live| live.facts.is_reclaimed())
+                }),
             ),
             (
                 "these encrypted objects have changed, and may have lost a reference to a restored owner: check their \

@@ -109,6 +109,7 @@ impl LogSink for Lines {
         }
     }
 
+    #[expect(clippy::unused_async_trait_impl, reason = "only the log of objects reads on at its end")]
     async fn finish(mut self, _: &SourceArgs, is_complete: bool) -> Result<Exit, CliError> {
         self.print_folded(None)?;
         self.log

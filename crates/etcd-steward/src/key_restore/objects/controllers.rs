@@ -58,7 +58,7 @@ impl<'a> Controllers<'a> {
     ) -> Result<Self, KeyRestoreError> {
         let election = match live.get_one(&Leadership::key(registry), 0).await? {
             Some(lease) => Leadership::decode(lease.value())
-                .map_or(Election::Encrypted(lease.mod_revision()), Election::Lease),
+                .map_or_else(|| Election::Encrypted(lease.mod_revision()), Election::Lease),
             None => match live.first(&Probe::ServiceAccount.folder(registry)).await? {
                 Some(other) if Metadata::decode(other.value()).is_err() => Election::Unobservable,
                 _ => Election::Off,

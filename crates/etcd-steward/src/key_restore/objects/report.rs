@@ -58,12 +58,12 @@ impl Outcome {
             };
             add(group, &format!("{id}{state}"));
         }
-        identical
-            .iter()
-            .for_each(|(id, _)| add(&mut result.identical, id));
-        plan.different
-            .iter()
-            .for_each(|id| add(&mut result.different, id));
+        for (id, _) in identical {
+            add(&mut result.identical, id);
+        }
+        for id in &plan.different {
+            add(&mut result.different, id);
+        }
         Self {
             result,
             problems: plan.problems.clone(),

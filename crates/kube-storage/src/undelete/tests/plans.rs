@@ -369,6 +369,37 @@ fn a_claim_gets_its_freed_volume_and_never_replaces_another_claim() {
 }
 
 #[test]
+fn a_terminating_volume_is_rescued_only_while_it_has_its_storage() {
+    let stored = [(CLAIM, claim("data")), (VOLUME, volume(Some("data")))];
+    let mut released = terminating(volume(Some("data")));
+    released["status"] = json!({"phase": "Released"});
+    assert_eq!(
+        order(&plan("-n shop pvc", &stored, &[(VOLUME, released.clone())])),
+        "data-db-0 disk"
+    );
+    released["spec"]["persistentVolumeReclaimPolicy"] = json!("Delete");
+    let plan = plan("-n shop pvc", &stored, &[(VOLUME, released)]);
+    assert_eq!(order(&plan), "data-db-0");
+    assert_eq!(
+        plan.problems,
+        [Problem::VolumeDeleted {
+            claim: id(CLAIM),
+            volume: id(VOLUME)
+        }]
+    );
+}
+
+#[test]
+fn the_owner_of_a_lease_needs_the_pause() {
+    let stored = [
+        ("/configmaps/shop/a", plain("a")),
+        ("/leases/shop/lock", owned("lock", "v1/ConfigMap/a")),
+    ];
+    let plan = plan("-n shop cm/a", &stored, &[]);
+    assert_eq!((order(&plan).as_str(), plan.needs_pause), ("a", true));
+}
+
+#[test]
 fn overwriting_spares_what_is_not_selected_and_what_differs_only_in_its_status() {
     let with_status = |mut object: Value| {
         object["status"] = json!({"ready": true});

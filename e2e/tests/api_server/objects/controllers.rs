@@ -5,7 +5,7 @@ use std::{
     thread::sleep,
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 use testkit::{machine::built_binary, standalone::wait_for};
 
@@ -155,6 +155,36 @@ async fn a_restore_waits_for_no_delta_and_is_recorded() -> Result<()> {
     ensure!(
         log.matches("a restore of objects has ended").count() == 2,
         "{log}"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_restore_fails_if_a_controller_deletes_the_object_again() -> Result<()> {
+    let mut plane = ControlPlane::start(&[]).await?;
+    plane.api.start_elected_controllers()?;
+    plane.kubectl("create serviceaccount builder")?;
+    let metadata = json!({"name": "token", "annotations": {"kubernetes.io/service-account.name": "builder"}});
+    let token = json!({"apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/service-account-token", "metadata": metadata});
+    apply(&plane.api, &token.to_string())?;
+    let has_token = || {
+        Ok::<_, anyhow::Error>(
+            !plane
+                .kubectl("get secret/token --ignore-not-found -o jsonpath={.data.token}")?
+                .is_empty(),
+        )
+    };
+    wait_for(|| has_token()?.then_some(()).context("the Secret has no token"))?;
+    plane.kubectl("delete serviceaccount builder")?;
+    wait_for(|| (!has_token()?).then_some(()).context("the Secret is still there"))?;
+
+    let (is_done, report) = plane.attempt("restore -n default secret/token --yes")?;
+
+    ensure!(!is_done, "the restore has succeeded without its object: {report}");
+    ensure!(
+        report.contains("Secret default/token has been deleted or replaced again"),
+        "{report}"
     );
     Ok(())
 }
