@@ -154,6 +154,12 @@ impl ObjectId {
         ["events", LEASES].contains(&self.folder.as_str())
     }
 
+    /// Whether Kubernetes keeps such objects for its own purposes, and deletes them when it is done with them.
+    pub(crate) fn is_bookkeeping(&self) -> bool {
+        let own = ["certificatesigningrequests", "ipaddresses", "volumeattachments"];
+        self.is_noise() || self.is_of_derived_kind() || own.contains(&self.folder.as_str())
+    }
+
     /// Whether the object is a pod, or has pods created.
     pub(crate) fn is_workload(&self) -> bool {
         matches!(

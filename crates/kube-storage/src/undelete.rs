@@ -14,6 +14,7 @@ mod fate;
 mod order;
 mod plan;
 mod problem;
+mod references;
 mod search;
 #[cfg(test)]
 mod tests;

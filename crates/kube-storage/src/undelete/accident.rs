@@ -18,6 +18,7 @@ use serde::Serialize;
 use super::{
     Obstacle,
     facts::Tie,
+    references,
     search::{Deletion, Step},
 };
 use crate::{id::ObjectId, selector::Selector};
@@ -95,17 +96,37 @@ impl Accidents {
         find_hidden_beginnings(&mut deletions);
         deletions.sort_unstable_by(|one, other| (one.first, &one.id).cmp(&(other.first, &other.id)));
         let selected = deletions.iter().filter(|deletion| deletion.is_selected);
-        let offers: HashSet<_> = selected.flat_map(|deletion| &deletion.facts.offers).collect();
+        let offers: HashSet<_> = selected
+            .clone()
+            .flat_map(|deletion| &deletion.facts.offers)
+            .collect();
+        let namespaces: HashSet<_> = selected
+            .clone()
+            .map(|deletion| &deletion.id.namespace)
+            .chain([&None])
+            .collect();
         let is_relevant = |deletion: &&Deletion| {
             let is_own = |tie| !matches!(tie, &Tie::Possible(_)) && offers.contains(tie);
             deletion.is_selected || deletion.facts.ties.iter().any(is_own)
         };
+        // The same command may have deleted what the selected objects refer to.
+        let is_neighbor = |deletion: &&Deletion| {
+            references::may_be_needed(&deletion.id)
+                && deletion.last.is_some()
+                && namespaces.contains(&deletion.id.namespace)
+        };
         let cascades = cascades(&deletions).into_iter();
-        let groups = commands(cascades.filter(|cascade| cascade.iter().any(is_relevant)));
-        let groups = groups
-            .iter()
-            .rev()
-            .filter(|group| group.iter().any(|deletion| deletion.is_selected));
+        let groups = commands(
+            cascades.filter(|cascade| cascade.iter().any(is_relevant) || cascade.iter().all(is_neighbor)),
+        );
+        // The user means the last certain accident rather than an earlier one that may not have hit the selection at all.
+        let mut has_certain = false;
+        let groups = groups.iter().rev().filter(|group| {
+            let mut victims = group.iter().filter(|deletion| deletion.is_selected);
+            let is_certain = victims.clone().any(|deletion| !deletion.is_suspect);
+            has_certain |= is_certain;
+            is_certain || (!has_certain && victims.next().is_some())
+        });
         Self {
             all: groups
                 .map(|group| Accident::of(selector, group, &deletions, hidden_updates))
@@ -196,8 +217,9 @@ impl Accident {
                 .iter()
                 .filter(|deletion| !deletion.id.comes_with_namespace())
         };
-        let is_settled =
-            |deletion: &&Deletion| deletion.is_undone || !deletion.is_selected || deletion.facts.is_managed;
+        let is_settled = |deletion: &&Deletion| {
+            deletion.is_undone || !deletion.is_selected || deletion.is_suspect || deletion.facts.is_managed
+        };
         let named = group.iter().filter(|deletion| selector.names(&deletion.id));
         Self {
             time: first.first.time,
@@ -330,7 +352,15 @@ fn find_hidden_beginnings(deletions: &mut [Deletion]) {
 fn steps_of_record(record: &Deletion, contents: &[&Deletion]) -> usize {
     let put = record.hidden[0];
     let follows = |other: &&Deletion| {
-        (put..record.first).contains(&other.first) && other.first.time.duration_since(put.time) <= MAX_PAUSE
+        let is_of_release = !other.has_value
+            || other
+                .facts
+                .ties
+                .iter()
+                .any(|tie| record.facts.offers.contains(tie) && matches!(tie, Tie::Release { .. }));
+        is_of_release
+            && (put..record.first).contains(&other.first)
+            && other.first.time.duration_since(put.time) <= MAX_PAUSE
     };
     (record.first.time.duration_since(put.time) <= NEARBY && contents.iter().any(follows)).into()
 }

@@ -1,6 +1,6 @@
 //! The objects of the restored moment that a restore considers: the selected ones, and all that belongs to them.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use jiff::Timestamp;
 
@@ -8,6 +8,7 @@ use super::{
     MAX_OBJECTS, Obstacle,
     cluster::Stored,
     facts::{self, Facts, Life, Tie},
+    references,
 };
 use crate::{
     id::{LEASES, NAMESPACES, ObjectId},
@@ -18,8 +19,9 @@ use crate::{
 /// Why an object is considered. The most explicit reason is the greatest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Role {
-    /// The CustomResourceDefinition of another candidate. Its other objects don't come with it.
-    Definition,
+    /// Another candidate can't work without it: its CustomResourceDefinition, or what it [refers to](references). Any object
+    /// of that name will do, and its dependents don't come with it.
+    Needed,
     /// It is unreadable, and may be selected or be a dependent.
     Suspect,
     Dependent,
@@ -43,8 +45,8 @@ impl Candidate {
 /// What has happened from the restored moment to the end of the accident.
 #[derive(Debug, Default)]
 pub struct Impact {
-    /// The keys that were deleted, or were updated with an unreadable value.
-    keys: HashSet<Vec<u8>>,
+    /// The keys that were deleted (true), or were updated with an unreadable value.
+    keys: HashMap<Vec<u8>, bool>,
     pub(super) last_revision: i64,
 }
 
@@ -53,7 +55,7 @@ impl Impact {
     pub fn add(&mut self, key: &[u8], value: Option<&[u8]>, revision: i64) {
         self.last_revision = self.last_revision.max(revision);
         if value.is_none_or(|value| Metadata::decode(value).is_err()) {
-            self.keys.insert(key.to_vec());
+            *self.keys.entry(key.to_vec()).or_default() |= value.is_none();
         }
     }
 }
@@ -61,6 +63,8 @@ impl Impact {
 #[derive(Debug)]
 pub struct Candidates {
     pub(super) selector: Selector,
+    /// That of the moment.
+    pub(super) revision: i64,
     pub(super) objects: BTreeMap<ObjectId, Candidate>,
     pub(super) definitions: BTreeSet<ObjectId>,
     /// All Namespaces of the moment. An aggregated API server has none below its prefix.
@@ -68,6 +72,7 @@ pub struct Candidates {
     /// The Leases of the API servers.
     pub(super) api_servers: BTreeMap<ObjectId, Facts>,
     offers: HashSet<Tie>,
+    referenced: HashSet<ObjectId>,
     /// The ties of the candidates, and of the Leases, which are never restored but have owners too.
     pub(super) ties: HashSet<Tie>,
     /// `None` if the user has chosen the moment, or if the accident goes on.
@@ -76,14 +81,16 @@ pub struct Candidates {
 }
 
 impl Candidates {
-    pub fn new(selector: Selector, impact: Option<Impact>) -> Self {
+    pub fn new(selector: Selector, revision: i64, impact: Option<Impact>) -> Self {
         Self {
             selector,
+            revision,
             objects: BTreeMap::new(),
             definitions: BTreeSet::new(),
             namespaces: HashSet::new(),
             api_servers: BTreeMap::new(),
             offers: HashSet::new(),
+            referenced: HashSet::new(),
             ties: HashSet::new(),
             impact,
             has_grown: true,
@@ -96,7 +103,7 @@ impl Candidates {
         selector.contains(key) || id.is_some_and(|id| !id.is_noise() || id.folder == LEASES)
     }
 
-    /// Whether all keys are to be offered again, because the last pass has found parents.
+    /// Whether all keys are to be offered again, because the last pass has found more.
     pub fn needs_pass(&mut self) -> bool {
         std::mem::take(&mut self.has_grown)
     }
@@ -115,7 +122,7 @@ impl Candidates {
         }
         let metadata = Metadata::decode(stored.value).ok();
         let ties = facts::ties(&id, metadata.as_ref());
-        let role = self.role(&id, stored.key, metadata.as_ref(), &ties);
+        let role = self.role(&id, stored, metadata.as_ref(), &ties);
         if role.is_some() || id.is_noise() {
             self.ties.extend(ties);
         }
@@ -123,11 +130,13 @@ impl Candidates {
             return Ok(());
         };
         let facts = Facts::of(&id, stored.value);
-        let before = (self.offers.len(), self.definitions.len());
-        self.offers
-            .extend(facts.offers.iter().filter(|_| role >= Role::Dependent).cloned());
+        // A claim is of no use without its volume.
+        if role >= Role::Dependent || id.holds_data() {
+            self.offers.extend(facts.offers.iter().cloned());
+        }
         self.definitions.extend(id.definition());
-        self.has_grown |= before != (self.offers.len(), self.definitions.len());
+        self.referenced.extend(facts.references.iter().cloned());
+        self.has_grown = true;
         let candidate = Candidate {
             facts,
             role,
@@ -141,7 +150,13 @@ impl Candidates {
         Ok(())
     }
 
-    fn role(&self, id: &ObjectId, key: &[u8], metadata: Option<&Metadata>, ties: &[Tie]) -> Option<Role> {
+    fn role(
+        &self,
+        id: &ObjectId,
+        stored: Stored<'_>,
+        metadata: Option<&Metadata>,
+        ties: &[Tie],
+    ) -> Option<Role> {
         let selected = self
             .selector
             .matches(id)
@@ -156,18 +171,25 @@ impl Candidates {
                 Tie::Possible(_) => Role::Suspect,
                 _ => Role::Dependent,
             });
-        let is_hit = || {
-            self.impact
-                .as_ref()
-                .is_none_or(|impact| impact.keys.contains(key))
+        let is_hit = self
+            .impact
+            .as_ref()
+            .is_none_or(|impact| impact.keys.contains_key(stored.key));
+        let is_attached = || {
+            let is_restored = |other| {
+                self.objects
+                    .get(other)
+                    .is_some_and(|other| other.role >= Role::Dependent)
+            };
+            references::is_attachment(id) && Facts::of(id, stored.value).references.iter().any(is_restored)
         };
+        let is_needed =
+            self.definitions.contains(id) || (is_hit && (self.referenced.contains(id) || is_attached()));
         let roles = selected
             .into_iter()
             .chain(tied)
-            .filter(|role| *role != Role::Suspect || is_hit());
-        roles
-            .chain(self.definitions.contains(id).then_some(Role::Definition))
-            .max()
+            .filter(|role| *role != Role::Suspect || is_hit);
+        roles.chain(is_needed.then_some(Role::Needed)).max()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -200,6 +222,23 @@ impl Candidates {
         marks.min()
     }
 
+    /// The objects that were deleted at the same time as the candidates, in their namespaces or without one.
+    pub(super) fn other_victims(&self) -> BTreeSet<ObjectId> {
+        let namespaces: HashSet<_> = self
+            .objects
+            .keys()
+            .map(|id| &id.namespace)
+            .chain([&None])
+            .collect();
+        let is_other = |id: &ObjectId| {
+            namespaces.contains(&id.namespace) && !self.objects.contains_key(id) && !id.is_bookkeeping()
+        };
+        self.deleted_keys()
+            .filter_map(|key| self.selector.registry().id(key))
+            .filter(is_other)
+            .collect()
+    }
+
     /// The prefixes of other API servers whose objects the accident has deleted with a namespace.
     pub(super) fn other_prefixes(&self) -> BTreeSet<String> {
         let prefix_of = |key: &Vec<u8>| {
@@ -214,11 +253,12 @@ impl Candidates {
                     .contains_key(&ObjectId::new(NAMESPACES, None, namespace)))
             .then(|| prefix.to_owned())
         };
-        self.impact
-            .iter()
-            .flat_map(|impact| &impact.keys)
-            .filter_map(prefix_of)
-            .collect()
+        self.deleted_keys().filter_map(prefix_of).collect()
+    }
+
+    fn deleted_keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        let keys = self.impact.iter().flat_map(|impact| &impact.keys);
+        keys.filter_map(|(key, is_deleted)| is_deleted.then_some(key))
     }
 }
 

@@ -21,9 +21,7 @@ impl Candidates {
             let (stored, live) = (&object.facts, cluster.objects.get(id));
             let is_there = live.is_some_and(|live| {
                 let is_same = match (&stored.uid, &live.facts.uid) {
-                    _ if object.role == Role::Definition
-                        || matches!(stored.special, Special::Volume { .. }) =>
-                    {
+                    _ if object.role == Role::Needed || matches!(stored.special, Special::Volume { .. }) => {
                         true
                     }
                     (Some(stored), Some(live)) => stored == live,

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use serde::Deserialize as _;
 use serde_json::Value;
 
+use super::references;
 use crate::{
     id::{
         ACCOUNTS, CLAIMS, DEFINITIONS, ENDPOINTS, JOBS, LEASES, ObjectId, PODS, SERVICES, STATEFUL_SETS,
@@ -66,6 +67,7 @@ pub(super) struct Facts {
     pub(super) finalizers: Vec<String>,
     pub(super) ties: Vec<Tie>,
     pub(super) offers: Vec<Tie>,
+    pub(super) references: Vec<ObjectId>,
     /// Whether a controller creates and deletes the object as it sees fit.
     pub(super) is_managed: bool,
     /// A hash of what people set: the labels, the annotations, and everything but the metadata and the status.
@@ -144,6 +146,7 @@ impl Facts {
             ties: ties(id, Some(&metadata)),
             offers,
             is_managed: is_managed(id, &metadata.owner_references),
+            references: references::of(id, &object),
             content: content(object),
             encryption_key: encryption_key(value),
             bytes: value.len(),

@@ -7,6 +7,7 @@ use super::{
     cluster::{Cluster, Live, service_of},
     facts::{Facts, Life, Special},
     problem::Hindrance,
+    references,
 };
 use crate::{
     id::{ObjectId, PODS},
@@ -132,7 +133,7 @@ impl<'a> Fates<'a> {
             }
             None => Fate::Write(Action::Create),
             Some(live) if live.is(object) => self.of_same(id, object, live),
-            Some(_) if object.role == Role::Definition => Fate::Unneeded,
+            Some(_) if object.role == Role::Needed => Fate::Unneeded,
             // Without an accident, nothing says that the object has to do with the selection.
             Some(_) if object.role == Role::Suspect && self.candidates.impact.is_none() => Fate::Unneeded,
             // A claim needs nothing of its volume but the name.
@@ -225,17 +226,38 @@ impl<'a> Fates<'a> {
         if object.facts.is_managed && is_implied && !self.has_returning_parent(id, object) {
             return Some(Fate::LeftToController);
         }
+        // Somebody may have revoked a permission on purpose, so it only comes back with its subject.
+        let is_back =
+            |other: &ObjectId| other.namespace.is_some() && (self.returns(other) || self.has_returned(other));
+        if object.role == Role::Needed
+            && references::is_attachment(id)
+            && self.candidates.impact.is_none()
+            && !object.facts.references.iter().any(is_back)
+        {
+            return Some(Fate::Unneeded);
+        }
         self.hindrance(id, object, fate).map(Fate::Hindered)
     }
 
+    /// Whether this plan brings the object's UID back to life.
+    pub(super) fn returns(&self, id: &ObjectId) -> bool {
+        self.all.get(id).is_some_and(Fate::is_return)
+    }
+
+    /// Whether an earlier transaction or attempt has restored the object.
+    pub(super) fn has_returned(&self, id: &ObjectId) -> bool {
+        let both = self.candidates.objects.get(id).zip(self.cluster.objects.get(id));
+        self.options.written.contains(id)
+            || both.is_some_and(|(stored, live)| stored.create_revision != live.create_revision)
+    }
+
     fn has_returning_parent(&self, id: &ObjectId, object: &Candidate) -> bool {
-        let returns = |other: &ObjectId| self.all.get(other).is_some_and(Fate::is_return);
         let mut owners = object
             .facts
             .owners
             .iter()
             .flat_map(|owner| self.cluster.possible_ids(id, owner));
-        object.facts.uid.is_none() || owners.any(|owner| returns(&owner))
+        object.facts.uid.is_none() || owners.any(|owner| self.returns(&owner))
     }
 
     /// What would make Kubernetes delete or ignore the object, or what would harm another one.
@@ -243,7 +265,9 @@ impl<'a> Fates<'a> {
         let is_changed = || self.cluster.changed.contains(id);
         match fate {
             Fate::Write(Action::Replace) if id.comes_with_namespace() => {}
-            Fate::Write(Action::Replace) if id.holds_data() => return Some(Hindrance::DataCreatedAgain),
+            Fate::Write(Action::Replace) if id.holds_data() => {
+                return Some(Hindrance::DataCreatedAgain(self.candidates.revision));
+            }
             Fate::Write(Action::Replace) if !self.options.overwrites => return Some(Hindrance::CreatedAgain),
             Fate::Write(Action::Replace | Action::Overwrite) if is_changed() => {
                 return Some(Hindrance::Changed);
@@ -273,6 +297,7 @@ impl<'a> Fates<'a> {
                 .clone();
             Some(Hindrance::AddressTaken {
                 other,
+                revision: self.candidates.revision,
                 address: address.clone(),
             })
         });

@@ -180,7 +180,11 @@ impl Fates<'_> {
         let is_lost = |owner: &&Owner| {
             !live.facts.owners.iter().any(|other| other.uid == owner.uid)
                 && self.has_owner(id, owner)
-                && (self.owner_returns(id, owner) || self.owner_has_returned(id, owner))
+                && self
+                    .cluster
+                    .possible_ids(id, owner)
+                    .iter()
+                    .any(|owner| self.returns(owner) || self.has_returned(owner))
         };
         let kept: Vec<_> = live
             .facts
@@ -206,22 +210,10 @@ impl Fates<'_> {
     }
 
     fn owner_returns(&self, id: &ObjectId, owner: &Owner) -> bool {
-        let ids = self.cluster.possible_ids(id, owner);
-        ids.iter()
-            .any(|owner| self.all.get(owner).is_some_and(Fate::is_return))
-    }
-
-    /// Whether an earlier transaction or attempt has restored the owner.
-    fn owner_has_returned(&self, id: &ObjectId, owner: &Owner) -> bool {
-        self.cluster.possible_ids(id, owner).iter().any(|owner| {
-            let both = self
-                .candidates
-                .objects
-                .get(owner)
-                .zip(self.cluster.objects.get(owner));
-            self.options.written.contains(owner)
-                || both.is_some_and(|(stored, live)| stored.create_revision != live.create_revision)
-        })
+        self.cluster
+            .possible_ids(id, owner)
+            .iter()
+            .any(|owner| self.returns(owner))
     }
 
     /// Administrators free a volume for a new claim by removing the UID of the old one, which Kubernetes would take for lost.
@@ -295,7 +287,12 @@ impl Fates<'_> {
         };
         let is_missing = |id: &ObjectId| !self.cluster.objects.contains_key(id);
         let is_hidden = |fate: &Fate, object: &Candidate| fate.is_return() && object.facts.uid.is_none();
+        let others = self.candidates.other_victims();
         let warnings = [
+            (
+                "these objects were deleted at the same time, but aren't selected. `objects log --deleted` names them",
+                counts(&Vec::from_iter(&others)),
+            ),
             (
                 "these objects are left out, because Kubernetes creates them again as needed",
                 of(&|id, fate, _| *fate == Fate::LeftToController && is_missing(id)),

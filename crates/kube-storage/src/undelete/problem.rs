@@ -40,9 +40,9 @@ pub enum Hindrance {
     CreatedAgain,
     #[error(
         "it has been created again, and replacing it could delete a volume. Delete the new one if its data isn't \
-         needed, and restore with --at"
+         needed, and restore with --at rev:{0}"
     )]
-    DataCreatedAgain,
+    DataCreatedAgain(i64),
     #[error("it has been changed or deleted since the preview. Make a new preview")]
     Changed,
     #[error("it was already being deleted at the point that is restored. Choose an earlier point")]
@@ -58,8 +58,15 @@ pub enum Hindrance {
          Restore the owner too, or choose an earlier point"
     )]
     NoOwner { kind: String, name: String },
-    #[error("{other} now uses its {address}. Delete that Service, or apply this one from `objects get`")]
-    AddressTaken { other: ObjectId, address: String },
+    #[error(
+        "{other} now uses its {address}. Delete that Service, or apply this one from `objects get --at \
+         rev:{revision}`, without a nodePort or healthCheckNodePort that is taken"
+    )]
+    AddressTaken {
+        other: ObjectId,
+        address: String,
+        revision: i64,
+    },
     #[error(
         "it needs the API server's encryption key {0}, and no such object in the cluster shows that the API server \
          still has that key. One unreadable object would keep the API server from listing any. Make sure that the \

@@ -53,6 +53,8 @@ pub(super) struct Deletion {
     /// Those of the earliest value that was part of the deletion, or of the one before it.
     pub(super) facts: Facts,
     pub(super) is_selected: bool,
+    /// Whether the object is unreadable, and is only selected because it may have the labels or belong to the release.
+    pub(super) is_suspect: bool,
     /// The revisions of the object's creation, and of its last change before the deletion. 0 if they are before the search.
     pub(super) created: i64,
     pub(super) changed: i64,
@@ -60,7 +62,7 @@ pub(super) struct Deletion {
     pub(super) hidden: Vec<Step>,
     /// Whether the object has been restored since, or the deletion was called off.
     pub(super) is_undone: bool,
-    has_value: bool,
+    pub(super) has_value: bool,
     /// Whether the search has passed the first step.
     is_settled: bool,
 }
@@ -179,6 +181,7 @@ impl Search {
             last,
             facts: Facts::unknown(id),
             is_selected: self.selector.matches(id).is_some(),
+            is_suspect: false,
             created: 0,
             changed: 0,
             hidden: Vec::new(),
@@ -301,7 +304,9 @@ impl Search {
     fn learn(&mut self, id: &ObjectId, value: &[u8], metadata: Option<&Metadata>) {
         if let Some(deletion) = self.open.get_mut(id).filter(|deletion| !deletion.has_value) {
             (deletion.facts, deletion.has_value) = (Facts::of(id, value), true);
-            deletion.is_selected &= self.selector.accepts(id, metadata) != Some(false);
+            let is_accepted = self.selector.accepts(id, metadata);
+            deletion.is_selected &= is_accepted != Some(false);
+            deletion.is_suspect = is_accepted.is_none();
         }
     }
 

@@ -258,7 +258,7 @@ impl Reader<'_> {
         } = Found::read(self.site, &selection, rules, self.progress).await?;
         let (query, _stop_on_drop) = source::query(self.site, selection, self.progress);
         let read = spawn_blocking(move || {
-            let mut candidates = Candidates::new(selector.clone(), impact);
+            let mut candidates = Candidates::new(selector.clone(), revision, impact);
             while candidates.needs_pass() {
                 keys.rewind()?;
                 for entry in &mut keys {

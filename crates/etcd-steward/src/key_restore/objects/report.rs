@@ -47,6 +47,10 @@ impl Outcome {
                 Action::Replace if id.comes_with_namespace() => {
                     (&mut result.repaired, " has been created again")
                 }
+                Action::Replace if id.is_container() => (
+                    &mut result.overwritten,
+                    " has been created again, and keeps its new objects",
+                ),
                 Action::Replace => (
                     &mut result.overwritten,
                     " has been created again, and what it owns now goes with it",

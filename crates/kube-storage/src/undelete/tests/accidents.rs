@@ -25,7 +25,11 @@ type Log<'a> = &'a [(i64, &'a str, Event)];
 
 /// Searches a log that follows the state `before`, with a snapshot before each change.
 fn search(line: &str, before: &[(&str, Value)], log: Log<'_>) -> Search {
-    let mut search = Search::new(selector(line), None);
+    let selector = match line.strip_prefix("--release ") {
+        Some(name) => selector("-n shop").with_filter(None, Some(name)).unwrap(),
+        None => selector(line),
+    };
+    let mut search = Search::new(selector, None);
     for (at, (second, key, event)) in log.iter().enumerate().rev() {
         let time = Timestamp::from_second(*second).unwrap();
         if search.is_complete(time) {
@@ -163,6 +167,32 @@ fn dependents_belong_to_the_accident_of_their_owner() {
         moment("-n shop db/db", &before, &[(0, secret, Delete), (1, db, Delete)]),
         Ok(0)
     );
+}
+
+#[test]
+fn a_command_may_begin_with_what_the_selected_objects_refer_to() {
+    let log = |key| {
+        [
+            (0, key, Delete),
+            (1, NAMESPACE, Put(terminating(plain("shop")))),
+            (9, NAMESPACE, Delete),
+        ]
+    };
+    assert_eq!(moment("ns/shop", &[], &log("/priorityclasses/high")), Ok(0));
+    assert_eq!(moment("ns/shop", &[], &log("/secrets/other/db")), Ok(1));
+}
+
+#[test]
+fn an_encrypted_secret_is_no_accident_of_a_release_that_has_a_certain_one() {
+    let (old, web) = ("/secrets/shop/old", "/deployments/shop/web");
+    let log = [
+        (0, RECORD, Put(json!(ENCRYPTED))),
+        (1, old, Delete),
+        (100, web, Delete),
+        (101, RECORD, Delete),
+    ];
+    let before = [(old, json!(ENCRYPTED)), (web, of_release(plain("web")))];
+    assert_eq!(moment("--release web", &before, &log), Ok(2));
 }
 
 #[test]

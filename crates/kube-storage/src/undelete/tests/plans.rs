@@ -32,7 +32,7 @@ fn each(objects: Objects<'_>, revision: i64, mut take: impl FnMut(Stored<'_>)) {
 }
 
 fn compare(line: &str, stored: Objects<'_>, live: Objects<'_>) -> (Candidates, Cluster) {
-    let mut candidates = Candidates::new(selector(line), None);
+    let mut candidates = Candidates::new(selector(line), 1, None);
     while candidates.needs_pass() {
         each(stored, 1, |stored| candidates.offer(stored).unwrap());
     }
@@ -172,6 +172,35 @@ fn dependents_are_followed_into_other_namespaces_and_encrypted_ones_are_suspecte
 }
 
 #[test]
+fn what_the_objects_refer_to_comes_back_and_a_binding_only_with_its_subject() {
+    let mut binding = plain("binding");
+    binding["subjects"] = json!([{"kind": "ServiceAccount", "namespace": "shop", "name": "web"}]);
+    binding["roleRef"] = json!({"kind": "ClusterRole", "name": "reader"});
+    let stored = [
+        ("/serviceaccounts/shop/web", plain("account")),
+        ("/clusterrolebindings/binding", binding),
+        ("/clusterroles/reader", plain("reader")),
+        (
+            "/deployments/shop/app",
+            object("app", "", &json!({"priorityClassName": "high"})),
+        ),
+        ("/priorityclasses/high", plain("high")),
+        ("/priorityclasses/low", plain("low")),
+    ];
+    assert_eq!(
+        order(&plan("-n shop", &stored, &[])),
+        "web | binding | reader | high | app"
+    );
+
+    let (candidates, mut cluster) = compare("-n shop", &stored, &stored[2..]);
+    each(&stored[..1], 1, |live| cluster.add(id(live.key), live));
+    assert_eq!(
+        order(&candidates.plan(&cluster, &Options::default()).unwrap()),
+        ""
+    );
+}
+
+#[test]
 fn what_cannot_come_back_as_it_was_is_named() {
     let service = |uid, ip| object(uid, "", &json!({"clusterIPs": [ip]}));
     let stored = [
@@ -210,7 +239,14 @@ fn what_cannot_come_back_as_it_was_is_named() {
             ("grandchild", &no_owner("ConfigMap", "child")),
             ("web", &Hindrance::CreatedAgain),
             ("db", &Hindrance::NoContainer(id(DEFINITION))),
-            ("a", &Hindrance::AddressTaken { other, address }),
+            (
+                "a",
+                &Hindrance::AddressTaken {
+                    other,
+                    address,
+                    revision: 1
+                }
+            ),
         ]
     );
 }
@@ -323,7 +359,7 @@ fn an_encrypted_object_that_has_shrunk_in_the_accident_gets_its_earlier_value() 
         let value = bytes(&json!(format!("{ENCRYPTED}{:length$}", "")));
         let mut impact = Impact::default();
         impact.add(key.as_bytes(), Some(&value), last_revision);
-        let mut candidates = Candidates::new(selector("-n shop db/db"), Some(impact));
+        let mut candidates = Candidates::new(selector("-n shop db/db"), 1, Some(impact));
         while candidates.needs_pass() {
             each(&stored, 1, |stored| candidates.offer(stored).unwrap());
         }
@@ -364,7 +400,7 @@ fn a_claim_gets_its_freed_volume_and_never_replaces_another_claim() {
     let replaced = plan_with("-n shop pvc", &stored[..1], &[(CLAIM, claim("new"))], true).unwrap();
     assert_eq!(
         hindrances(&replaced),
-        [("data-db-0", &Hindrance::DataCreatedAgain)]
+        [("data-db-0", &Hindrance::DataCreatedAgain(1))]
     );
 }
 
