@@ -147,7 +147,12 @@ async fn restore(
         task.mode.print_for_programs(looked)?;
         return refuse(cause);
     } else if result.written() + result.deleted.count == 0 {
-        output::note("There is nothing to write.");
+        let cause = if config.is_undelete() {
+            " All objects are back."
+        } else {
+            ""
+        };
+        output::note(&format!("There is nothing to write.{cause}"));
         task.mode.print_for_programs(looked)?;
         return Ok(Outcome::Success);
     }

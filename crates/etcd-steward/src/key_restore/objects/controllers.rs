@@ -7,7 +7,8 @@
 //! # Invariants
 //!
 //! - Each write during a pause is guarded by the Lease, so none is applied after another process has taken it.
-//! - The Lease keeps its duration. If the restore is killed, a controller manager takes the Lease back after that time.
+//! - The Lease keeps its duration. If the restore is killed, a controller manager takes the Lease back once it has seen no
+//!   renewal for that time.
 
 use std::{convert::Infallible, time::Duration};
 

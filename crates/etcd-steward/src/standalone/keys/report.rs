@@ -282,7 +282,9 @@ impl Report for KeysReport {
                 self.origin()
             ));
         } else if self.changes() == 0 {
-            lines.push("There is nothing to write.".to_owned());
+            let is_back = self.is_undelete && self.problems.count == 0;
+            let cause = if is_back { " All objects are back." } else { "" };
+            lines.push(format!("There is nothing to write.{cause}"));
         }
         lines.extend(self.undo.clone());
         writeln!(out, "{}", lines.join("\n"))
