@@ -156,7 +156,12 @@ impl ObjectId {
 
     /// Whether Kubernetes keeps such objects for its own purposes, and deletes them when it is done with them.
     pub(crate) fn is_bookkeeping(&self) -> bool {
-        let own = ["certificatesigningrequests", "ipaddresses", "volumeattachments"];
+        let own = [
+            "apiregistration.k8s.io/apiservices",
+            "certificatesigningrequests",
+            "ipaddresses",
+            "volumeattachments",
+        ];
         self.is_noise() || self.is_of_derived_kind() || own.contains(&self.folder.as_str())
     }
 

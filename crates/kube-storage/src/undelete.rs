@@ -18,6 +18,7 @@ mod references;
 mod search;
 #[cfg(test)]
 mod tests;
+mod upgrades;
 
 pub use self::{
     accident::{Accident, Accidents},

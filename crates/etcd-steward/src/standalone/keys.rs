@@ -249,7 +249,7 @@ fn explained(error: KeyRestoreError) -> CliError {
             for problem in problems {
                 note(&problem.to_string());
             }
-            failed(error)
+            failed(report::REFUSAL)
         }
         error => failed(error),
     }

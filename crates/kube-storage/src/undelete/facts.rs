@@ -238,10 +238,18 @@ pub(super) fn ties(id: &ObjectId, metadata: Option<&Metadata>) -> Vec<Tie> {
     ties
 }
 
+/// The tie that one of Helm's records offers.
+pub(super) fn release_of(record: &ObjectId) -> Option<Tie> {
+    Some(Tie::Release {
+        name: record.recorded_release()?.to_owned(),
+        namespace: record.namespace.clone()?,
+    })
+}
+
 fn offers_by_key(id: &ObjectId) -> Vec<Tie> {
     let possible = Tie::Possible(id.namespace.clone());
-    if let Some((namespace, name)) = id.namespace.clone().zip(id.recorded_release().map(str::to_owned)) {
-        return vec![Tie::Release { namespace, name }, possible];
+    if let Some(release) = release_of(id) {
+        return vec![release, possible];
     }
     match id.folder.as_str() {
         SERVICES => vec![Tie::Name(id.clone())],
@@ -277,7 +285,7 @@ fn is_ephemeral(claim: &ObjectId, pod: &Owner) -> bool {
         .is_some_and(|rest| rest.starts_with('-'))
 }
 
-fn helm_status<'a>(id: &ObjectId, metadata: &'a Metadata) -> Option<&'a str> {
+pub(super) fn helm_status<'a>(id: &ObjectId, metadata: &'a Metadata) -> Option<&'a str> {
     id.recorded_release()?;
     metadata.labels.get("status").map(String::as_str)
 }

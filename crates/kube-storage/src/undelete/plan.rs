@@ -7,7 +7,7 @@ use super::{
     candidates::{Candidate, Candidates, Role},
     check::volume_problem,
     cluster::{Cluster, Live},
-    facts::{Special, Tie},
+    facts::{Special, Tie, release_of},
     fate::{Action, Fate, Fates, Options, has_shrunk},
     order::{self, Family, Write},
     problem::{Hindrance, Problem},
@@ -92,7 +92,14 @@ impl Candidates {
                 volume.and_then(|volume| fates.outcome(volume)),
             ));
         }
-        plan.problems.extend(others);
+        // The objects of a container that can't be restored only repeat its problem.
+        others.sort_by_key(|problem| matches!(problem, Problem::LeftOut(_, Hindrance::NoContainer(_))));
+        let changed = plan
+            .different
+            .iter()
+            .filter(|id| fates.is_record_of_returning(id));
+        plan.problems
+            .extend(changed.cloned().map(Problem::ReleaseChanged).chain(others));
         plan.needs_pause = fates.need_pause();
         plan.warnings = fates.warnings();
         plan.families = order::families(writes);
@@ -250,6 +257,17 @@ impl Fates<'_> {
             }
         }
         (all != *stored_versions).then(|| Edit(&["status", "storedVersions"], json!(all)))
+    }
+
+    /// Whether this is Helm's record of a release from which an object comes back, in this round or an earlier one.
+    fn is_record_of_returning(&self, record: &ObjectId) -> bool {
+        release_of(record).is_some_and(|release| {
+            let mut objects = self.candidates.objects.iter();
+            objects.any(|(id, object)| {
+                object.facts.ties.contains(&release)
+                    && (self.returns(id) || self.options.written.contains(id))
+            })
+        })
     }
 
     fn need_pause(&self) -> bool {

@@ -27,6 +27,11 @@ pub enum Problem {
     )]
     Lost(ObjectId),
     #[error(
+        "Helm has changed the release that {0} records, so the release may not use the restored objects: run the \
+         command again with --overwrite to revert its other objects too, or upgrade it with its earlier values"
+    )]
+    ReleaseChanged(ObjectId),
+    #[error(
         "the controllers haven't come back and examined the objects: start kube-controller-manager, and run the \
          command again to check the result"
     )]

@@ -12,6 +12,7 @@ use super::{
     MAX_OBJECTS,
     accident::{Accidents, MAX_PAUSE, NEARBY},
     facts::{Facts, Life, Special},
+    upgrades::Upgrades,
 };
 use crate::{
     id::{CLAIMS, ENDPOINTS, NAMESPACES, ObjectId, STATEFUL_SETS},
@@ -93,6 +94,7 @@ pub struct Search {
     condemned: HashMap<ObjectId, Option<i64>>,
     /// The last update of an unreadable object in each second, newest first.
     hidden_updates: Vec<Step>,
+    upgrades: Upgrades,
     named: BTreeSet<ObjectId>,
     /// The named containers that are gone, and of whose deletion nothing tells yet when it began.
     undated: HashSet<ObjectId>,
@@ -113,6 +115,7 @@ impl Search {
             restore: 0,
             condemned: HashMap::new(),
             hidden_updates: Vec::new(),
+            upgrades: Upgrades::default(),
             named: BTreeSet::new(),
             undated: HashSet::new(),
             needed: needed.unwrap_or(Timestamp::MAX),
@@ -154,6 +157,10 @@ impl Search {
             life => self.add_step(&id, step, life),
         }
         self.learn(&id, value, metadata.as_ref());
+        if change.revision != self.restore {
+            self.upgrades
+                .add(&id, step, change.is_creation, metadata.as_ref());
+        }
         if metadata.is_some() {
             self.undated.remove(&id);
         } else if !change.is_creation
@@ -354,6 +361,9 @@ impl Search {
     pub fn finish(mut self) -> Accidents {
         for deletion in std::mem::take(&mut self.open).into_values() {
             self.close(deletion);
+        }
+        for deletion in &mut self.closed {
+            deletion.first = self.upgrades.beginning_of(deletion).unwrap_or(deletion.first);
         }
         Accidents::new(&self.selector, self.closed, &self.hidden_updates, self.cut_off)
     }

@@ -58,6 +58,9 @@ impl Outcome {
                 Action::Overwrite => (&mut result.overwritten, ""),
                 Action::Rescue if id.is_container() => (&mut result.repaired, " is terminating"),
                 Action::Rescue => (&mut result.repaired, " is being deleted"),
+                Action::Reconnect if id.is_container() => {
+                    (&mut result.repaired, " has to account for a restored object")
+                }
                 Action::Reconnect => (&mut result.repaired, " has lost its tie to a restored object"),
             };
             add(group, &format!("{id}{state}"));

@@ -12,6 +12,9 @@ use steward_proto::v1::{KeyGroup, RestoreKeysResult};
 
 use crate::key_restore::{KeyRestore, Mode, Subject};
 
+pub(super) const REFUSAL: &str = "not all objects can be restored, so nothing was written: remove the causes above, or \
+     add --partial to restore the others";
+
 /// How many accidents a refusal lists. `objects log --deleted` lists all.
 const MAX_CHOICES: usize = 10;
 
@@ -137,9 +140,7 @@ impl KeysReport {
     pub(super) fn failure(&self) -> Option<&'static str> {
         let is_final = self.written || self.changes() == 0;
         if self.is_refused() && !is_final {
-            Some(
-                "not all objects can be restored, so nothing was written: remove the causes above, or add --partial to restore the others",
-            )
+            Some(REFUSAL)
         } else if is_final && self.problems.count > 0 {
             Some("not all objects are back as they were: each line above says what to do")
         } else if self.noun == "object"

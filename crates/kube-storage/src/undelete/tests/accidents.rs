@@ -231,6 +231,29 @@ fn an_uninstall_begins_when_helm_marks_the_release() {
 }
 
 #[test]
+fn a_deletion_by_an_upgrade_begins_with_the_upgrade() {
+    let next = "/secrets/shop/sh.helm.release.v1.web.v2";
+    let before = [(CLAIM, of_release(plain("data")))];
+    let (pending, deployed) = (|| Create(record("pending-upgrade")), || Put(record("deployed")));
+    assert_eq!(
+        moment(
+            "--release web",
+            &before,
+            &[(0, next, pending()), (30, CLAIM, Delete), (31, next, deployed())]
+        ),
+        Ok(0)
+    );
+    assert_eq!(
+        moment(
+            "--release web",
+            &before,
+            &[(0, next, pending()), (1, next, deployed()), (30, CLAIM, Delete)]
+        ),
+        Ok(2)
+    );
+}
+
+#[test]
 fn a_script_that_removes_an_application_before_its_namespace_is_a_question() {
     let log = [
         (0, "/deployments/shop/web", Delete),

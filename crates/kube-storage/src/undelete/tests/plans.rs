@@ -238,7 +238,6 @@ fn what_cannot_come_back_as_it_was_is_named() {
             ("child", &no_owner("Deployment", "web")),
             ("grandchild", &no_owner("ConfigMap", "child")),
             ("web", &Hindrance::CreatedAgain),
-            ("db", &Hindrance::NoContainer(id(DEFINITION))),
             (
                 "a",
                 &Hindrance::AddressTaken {
@@ -247,7 +246,27 @@ fn what_cannot_come_back_as_it_was_is_named() {
                     revision: 1
                 }
             ),
+            ("db", &Hindrance::NoContainer(id(DEFINITION))),
         ]
+    );
+}
+
+#[test]
+fn a_release_that_has_moved_on_is_a_problem_only_if_one_of_its_objects_returns() {
+    let key = "/secrets/shop/sh.helm.release.v1.web.v1";
+    let stored = [
+        (key, record("deployed")),
+        ("/configmaps/shop/a", of_release(plain("a"))),
+        ("/configmaps/shop/b", plain("b")),
+    ];
+    let superseded = (key, record("superseded"));
+    assert_eq!(
+        plan("-n shop", &stored, std::slice::from_ref(&superseded)).problems,
+        [Problem::ReleaseChanged(id(key))]
+    );
+    assert_eq!(
+        plan("-n shop", &stored, &[superseded, stored[1].clone()]).problems,
+        []
     );
 }
 
