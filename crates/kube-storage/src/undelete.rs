@@ -9,6 +9,7 @@ mod accident;
 mod candidates;
 mod check;
 mod cluster;
+mod deletion;
 mod facts;
 mod fate;
 mod order;
@@ -22,8 +23,8 @@ mod upgrades;
 
 pub use self::{
     accident::{Accident, Accidents},
-    candidates::{Candidates, Impact},
-    cluster::{Cluster, Stored},
+    candidates::{Candidates, Impact, Stored},
+    cluster::Cluster,
     fate::{Action, Options},
     order::{Family, Write},
     plan::Plan,

@@ -17,16 +17,12 @@ use serde::Serialize;
 
 use super::{
     Obstacle,
+    deletion::{Deletion, MAX_PAUSE, NEARBY, Step},
     facts::Tie,
     references,
-    search::{Deletion, Step},
 };
 use crate::{id::ObjectId, selector::Selector};
 
-/// The longest pause between two deletions of one command or script.
-pub(super) const MAX_PAUSE: SignedDuration = SignedDuration::from_secs(2);
-/// The time within which two deletions may have to do with each other.
-pub(super) const NEARBY: SignedDuration = SignedDuration::from_mins(10);
 /// The longest pause between the writes of a Namespace whose deletion has begun, while its pods stop.
 const POD_SHUTDOWN: SignedDuration = SignedDuration::from_mins(1);
 /// How many accidents a message lists.

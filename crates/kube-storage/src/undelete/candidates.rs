@@ -6,7 +6,6 @@ use jiff::Timestamp;
 
 use super::{
     MAX_OBJECTS, Obstacle,
-    cluster::Stored,
     facts::{self, Facts, Life, Tie},
     references,
 };
@@ -15,6 +14,17 @@ use crate::{
     selector::{Match, Selector},
     value::Metadata,
 };
+
+/// A key as etcd or the backups have it.
+#[derive(Clone, Copy)]
+#[expect(missing_debug_implementations, reason = "the value must not reach a log")]
+pub struct Stored<'a> {
+    pub key: &'a [u8],
+    pub value: &'a [u8],
+    pub create_revision: i64,
+    pub mod_revision: i64,
+    pub has_lease: bool,
+}
 
 /// Why an object is considered. The most explicit reason is the greatest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::{
-    candidates::{Candidate, Candidates},
+    candidates::{Candidate, Candidates, Stored},
     facts::Facts,
 };
 use crate::{
@@ -11,17 +11,6 @@ use crate::{
     kinds,
     value::{Owner, encryption_key},
 };
-
-/// A key as etcd or the backups have it.
-#[derive(Clone, Copy)]
-#[expect(missing_debug_implementations, reason = "the value must not reach a log")]
-pub struct Stored<'a> {
-    pub key: &'a [u8],
-    pub value: &'a [u8],
-    pub create_revision: i64,
-    pub mod_revision: i64,
-    pub has_lease: bool,
-}
 
 #[derive(Debug)]
 pub(super) struct Live {

@@ -10,14 +10,15 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::{
     MAX_OBJECTS,
-    accident::{Accidents, MAX_PAUSE, NEARBY},
-    facts::{Facts, Life, Special},
+    accident::Accidents,
+    deletion::{Deletion, MAX_PAUSE, NEARBY, Step},
+    facts::{Facts, Life},
     upgrades::Upgrades,
 };
 use crate::{
-    id::{CLAIMS, ENDPOINTS, NAMESPACES, ObjectId, STATEFUL_SETS},
+    id::{CLAIMS, NAMESPACES, ObjectId, STATEFUL_SETS},
     marker::Marker,
-    selector::{Match, Selector},
+    selector::Selector,
     value::{MAX_CLOCK_SKEW, Metadata},
 };
 
@@ -37,47 +38,6 @@ pub struct Change<'a> {
     pub is_creation: bool,
     /// For a change without a time of its own, that of its snapshot.
     pub time: Timestamp,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Step {
-    pub(super) revision: i64,
-    pub(super) time: Timestamp,
-}
-
-#[derive(Debug)]
-pub(super) struct Deletion {
-    pub(super) id: ObjectId,
-    pub(super) first: Step,
-    /// `None` if the key hasn't gone.
-    pub(super) last: Option<Step>,
-    /// Those of the earliest value that was part of the deletion, or of the one before it.
-    pub(super) facts: Facts,
-    pub(super) is_selected: bool,
-    /// Whether the object is unreadable, and is only selected because it may have the labels or belong to the release.
-    pub(super) is_suspect: bool,
-    /// The revisions of the object's creation, and of its last change before the deletion. 0 if they are before the search.
-    pub(super) created: i64,
-    pub(super) changed: i64,
-    /// The last puts with an unreadable value, newest first. They may be steps.
-    pub(super) hidden: Vec<Step>,
-    /// Whether the object has been restored since, or the deletion was called off.
-    pub(super) is_undone: bool,
-    pub(super) has_value: bool,
-    /// Whether the search has passed the first step.
-    is_settled: bool,
-}
-
-impl Deletion {
-    /// Whether such deletions happen all the time, so that they don't say when something has gone wrong.
-    fn is_routine(&self, selector: &Selector) -> bool {
-        let expires = matches!(
-            self.facts.special,
-            Special::SupersededRecord | Special::ExpiringJob
-        );
-        (self.facts.is_managed || expires || self.id.folder == ENDPOINTS)
-            && selector.matches(&self.id) <= Some(Match::Contained)
-    }
 }
 
 #[derive(Debug)]

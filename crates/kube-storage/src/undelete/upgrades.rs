@@ -6,9 +6,8 @@
 use std::collections::HashMap;
 
 use super::{
-    accident::NEARBY,
+    deletion::{Deletion, NEARBY, Step},
     facts::{Tie, helm_status, release_of},
-    search::{Deletion, Step},
 };
 use crate::{id::ObjectId, value::Metadata};
 
