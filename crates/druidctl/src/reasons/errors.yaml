@@ -283,7 +283,7 @@ sections:
   - reasons: [ObjectsMissing]
     with: ERR_RESTORE_KEYS
     meaning: Some objects can't be restored, or aren't as they were after the restore.
-    next: "`druidctl objects restore` names each of them, with [what to do](../reference/kubernetes-objects.md#what-cant-come-back-as-before)."
+    next: The preview of the restore names each of them, with [what to do](../reference/kubernetes-objects.md#what-cant-come-back-as-before).
   - reasons: [ControllersNotPaused]
     with: ERR_RESTORE_KEYS
     meaning: Druid couldn't [pause the controllers](../reference/kubernetes-objects.md#the-pause) of the Kubernetes cluster that uses this Etcd.

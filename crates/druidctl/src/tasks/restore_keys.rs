@@ -291,15 +291,9 @@ pub(super) fn undo(task: &EtcdOpsTask, path: &str) -> Option<String> {
         (_, Some(true)) => "--overwrite",
         _ => return None,
     };
-    let snapshot = task
-        .status
-        .as_ref()?
-        .result
-        .restore_keys
-        .as_ref()?
-        .undo_snapshot
-        .as_ref()?;
-    let mut words = vec![config.noun(), "restore", path];
+    let result = task.status.as_ref()?.result.restore_keys.as_ref()?;
+    let snapshot = shlex::try_quote(result.undo_snapshot.as_ref()?).ok()?;
+    let mut words = Vec::new();
     words.extend(config.prefix.as_deref());
     words.extend(config.key.iter().flat_map(|key| [key, "--single"]));
     if let Some(objects) = &config.objects {
@@ -314,8 +308,11 @@ pub(super) fn undo(task: &EtcdOpsTask, path: &str) -> Option<String> {
             words.extend(value.iter().flat_map(|value| [flag, value]));
         }
     }
-    words.extend([mode, "--at", snapshot]);
-    Some(format!("`druidctl {}`", shlex::try_join(words).ok()?))
+    let words = shlex::try_join(words.into_iter().chain([mode])).ok()?;
+    Some(match config.objects {
+        Some(_) => format!("`druidctl objects restore {path} {words} --at {snapshot}`"),
+        None => format!("`druidctl keys restore {path} {words} --at {snapshot}`"),
+    })
 }
 
 /// Shows the keys that a task has skipped, and that no flag would restore.
