@@ -1,7 +1,8 @@
 //! Writes keys from the backups into the running cluster, while clients go on writing.
 //!
 //! A request without a consent is a *preview*: it reports what would happen to each key, and writes nothing. The user
-//! then passes that preview back as the *consent*.
+//! then passes that preview back as the *consent*. Kubernetes' objects share that protocol, but are planned and written by
+//! `objects`, which has its own invariants.
 //!
 //! # Invariants
 //!
