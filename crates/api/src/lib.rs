@@ -41,7 +41,6 @@ mod namespaced;
 mod open_enum;
 mod retained;
 mod schema;
-mod tolerant;
 
 pub use self::{
     annotations::{AppliedState, MemberOrders, OrderChange, PodAddresses, RecoveryOrder},

@@ -18,24 +18,14 @@
 //! comparison fails with `EncryptionKeyMissing`. `BackupReady` stops being True, so deleting the Etcd would leave its
 //! volumes. Putting `a` back undoes this.
 
-mod secrets;
-#[cfg(test)]
-mod tests;
-
 use reason_codes::Reason;
 
-pub use self::secrets::{SecretData, SecretRole};
-use crate::{
-    steward::store_location,
-    v1alpha1::{
-        BackupKey, BackupKeys, BackupSecrets, BackupSpec, ChainIdentity, Etcd, SignaturePolicy, StoreSpec,
-    },
-};
+use crate::chain::{BackupKey, BackupKeys, ChainIdentity};
 
 /// The store in which a restore would look, and the keys that it would have.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct BackupAccess {
-    /// See [`store_location`].
+    /// See [`ChainIdentity::store`].
     pub store: String,
     /// See [`ChainIdentity::address`].
     pub address: Option<String>,
@@ -45,7 +35,10 @@ pub struct BackupAccess {
     pub keys: Option<BackupKeys>,
     /// Whether snapshots have to be encrypted.
     pub encrypts: bool,
-    pub signatures: SignaturePolicy,
+    /// Whether the signatures that snapshots have are checked.
+    pub checks_signatures: bool,
+    /// Whether snapshots have to be signed.
+    pub requires_signatures: bool,
 }
 
 /// Why a chain isn't what the spec and its Secrets ask for.
@@ -98,48 +91,6 @@ impl Mismatch {
 }
 
 impl BackupAccess {
-    /// The access to the Etcd's store, with the Secrets as its status has them. `None` without a store.
-    pub fn of(etcd: &Etcd) -> Option<Self> {
-        Self::primary(&etcd.spec.backup, etcd.backup_secrets())
-    }
-
-    /// The access to `spec.backup.store`. `None` without a store.
-    pub fn primary(spec: &BackupSpec, secrets: Option<&BackupSecrets>) -> Option<Self> {
-        let address = secrets.and_then(|secrets| secrets.address.clone());
-        Self::new(spec, spec.store.as_ref()?, address, secrets)
-    }
-
-    /// The access to `spec.backup.secondary.store`. `None` without a second store.
-    pub fn secondary(spec: &BackupSpec, secrets: Option<&BackupSecrets>) -> Option<Self> {
-        let address = secrets.and_then(|secrets| secrets.secondary_address.clone());
-        Self::new(spec, &spec.secondary.as_ref()?.store, address, secrets)
-    }
-
-    fn new(
-        spec: &BackupSpec,
-        store: &StoreSpec,
-        address: Option<String>,
-        secrets: Option<&BackupSecrets>,
-    ) -> Option<Self> {
-        let policy = spec.signing.as_ref().and_then(|signing| signing.policy.clone());
-        let default_policy = match SecretRole::Signing.secret_name(spec) {
-            Some(_) => SignaturePolicy::Required,
-            None => SignaturePolicy::IfPresent,
-        };
-        let keys = secrets.map(|secrets| secrets.keys.clone());
-        let mut missing = secrets.iter().flat_map(|secrets| &secrets.missing);
-        Some(Self {
-            store: store_location(store, store.secret_name())?,
-            address,
-            missing_secret: missing
-                .find(|name| store.secret_name() == Some(name.as_str()))
-                .cloned(),
-            keys: keys.or_else(|| (!spec.has_keys()).then(BackupKeys::default)),
-            encrypts: spec.encryption.is_some(),
-            signatures: policy.unwrap_or(default_policy),
-        })
-    }
-
     /// Checks that `chain` is in this store, can be read with these keys, and is encrypted and signed as the spec
     /// requires.
     pub fn opens(&self, chain: &ChainIdentity) -> Result<(), Mismatch> {
@@ -160,12 +111,12 @@ impl BackupAccess {
         if let Some(key) = missing(&needed.encryption, &present.encryption).next() {
             return Err(Mismatch::EncryptionKeyMissing(key.name.clone()));
         }
-        if self.signatures != SignaturePolicy::Ignore
+        if self.checks_signatures
             && let Some(key) = missing(&needed.signing, &present.signing).next()
         {
             return Err(Mismatch::SigningKeyMissing(key.name.clone()));
         }
-        if self.signatures == SignaturePolicy::Required && needed.signing.is_empty() {
+        if self.requires_signatures && needed.signing.is_empty() {
             return Err(Mismatch::NotSigned);
         }
         if self.encrypts && needed.encryption.is_empty() {
@@ -205,23 +156,6 @@ impl ChainIdentity {
             let new: Vec<_> = missing(more, keys).cloned().collect();
             keys.extend(new);
         }
-    }
-}
-
-impl Etcd {
-    /// What the etcd-controller has read in the Secrets of the backups. `None` if it hasn't read them, or if the spec
-    /// has since been changed to name other Secrets.
-    pub fn backup_secrets(&self) -> Option<&BackupSecrets> {
-        let secrets = self.status.as_ref()?.backup_secrets.as_ref()?;
-        let wanted = self.spec.backup.compared_secrets();
-        wanted
-            .eq(secrets.names.iter().map(String::as_str))
-            .then_some(secrets)
-    }
-
-    /// The newest chain, as the custodian has reported it.
-    pub fn newest_chain(&self) -> Option<&ChainIdentity> {
-        self.status.as_ref()?.newest_backups.as_ref()?.chain.as_ref()
     }
 }
 

@@ -156,9 +156,9 @@ impl Report for CompactReport {
             HumanBytes(self.db_size),
             self.compact_revision
         )?;
-        let from = terminal::counted(self.compacted.len(), "snapshot");
+        let from = plain_text::counted(self.compacted.len(), "snapshot");
         let (kept, dropped) = (
-            terminal::counted(self.records_kept, "record"),
+            plain_text::counted(self.records_kept, "record"),
             self.records_dropped,
         );
         writeln!(out, "Compacted {from}: kept {kept}, dropped {dropped}")?;

@@ -214,7 +214,7 @@ impl Report for CopyReport {
             bytes,
             present,
         } = self;
-        let (copied, size) = (terminal::counted(*copied, "snapshot"), HumanBytes(*bytes));
+        let (copied, size) = (plain_text::counted(*copied, "snapshot"), HumanBytes(*bytes));
         writeln!(
             out,
             "Copied {copied} ({size}) from {source} to {target}; {present} already present"

@@ -5,13 +5,13 @@ use std::{
     path::PathBuf,
 };
 
+use etcd_backup::snapshot::file;
 use etcd_storage::{bolt::Db, dump, mvcc::KeyValue};
 
 use super::{
     error::{CliError, open_database},
     exit::Exit,
     output::Format,
-    packing,
 };
 
 #[derive(Debug, clap::Args)]
@@ -43,7 +43,7 @@ impl DatabaseArgs {
 
 pub(super) fn run(args: Args) -> Result<Exit, CliError> {
     let path = args.database.path();
-    packing::require_unpacked(&path)?;
+    file::require_unpacked(&path)?;
     let db = match Db::from_file(open_database(&path)?) {
         Ok(db) => db,
         Err(error) => {

@@ -10,6 +10,7 @@ use etcd_backup::{
     etcd::{EndpointError, EtcdError},
     full::{FullError, StoreAhead},
     restore::{Damage, Refusal, RunError},
+    snapshot::file::Packed,
 };
 use etcd_storage::{assemble, dump};
 use reason_codes::Reason;
@@ -18,7 +19,7 @@ use snapstore::{ErrorKind, SnapshotName};
 use super::exit::Exit;
 
 #[derive(Debug, thiserror::Error)]
-pub enum CliError {
+pub(crate) enum CliError {
     /// Flags contradict each other, or have no meaning.
     #[error("{0}")]
     Usage(String),
@@ -63,7 +64,7 @@ pub enum CliError {
          deletion in --at{near_names}"
     )]
     NoSuchObject { revision: i64, near_names: String },
-    /// The failure of a command that the steward adds.
+    /// A failure whose kind matters to no caller.
     #[error(transparent)]
     Other(Box<dyn std::error::Error + Send + Sync>),
     #[error("stopped by a signal")]
@@ -78,6 +79,17 @@ impl From<Refusal> for CliError {
             Refusal::Store(error) => Self::Store(error),
             refusal => Self::Refused(Box::new(refusal)),
         }
+    }
+}
+
+impl From<Packed> for CliError {
+    fn from(packed: Packed) -> Self {
+        let other_way = if packed.format == "age" {
+            "; or pass the decryption key to `restore` or `keys` with --encryption-keys"
+        } else {
+            ""
+        };
+        Self::Usage(format!("{packed}{other_way}"))
     }
 }
 
@@ -102,9 +114,13 @@ impl RunError for CliError {
     }
 }
 
+pub(super) fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> CliError {
+    CliError::Other(error.into())
+}
+
 impl CliError {
     /// For `map_err`. `action` is what failed: "open /data/db".
-    pub fn io(action: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn io(action: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let action = action.into();
         move |source| Self::Io { action, source }
     }

@@ -5,17 +5,18 @@ use std::{
     env,
     ffi::OsString,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use etcd_backup::{
-    etcd::{self, CALL_TIMEOUT, Endpoint, Password, TlsFiles, Trust},
+    etcd::{self, CALL_TIMEOUT, Endpoint, Password, TlsFiles, Trust, answer::Answer, endpoints::Endpoints},
     full::{self, FullError, SpooledSnapshot},
 };
 use etcd_storage::compression::Compression;
 use futures::future::join_all;
 use tracing::warn;
 
-use super::error::CliError;
+use super::error::{CliError, failed};
 
 /// Environment variables that change etcdctl's endpoints or user, each with the flag to use instead. Ignoring them
 /// could back up, or write to, the wrong etcd.
@@ -26,7 +27,7 @@ const UNSUPPORTED_VARIABLES: [(&str, &str); 2] = [
 
 /// The etcd to connect to, with etcdctl's flags and variables.
 #[derive(clap::Args)]
-pub struct EtcdArgs {
+pub(crate) struct EtcdArgs {
     /// Client URLs of etcd members. The command uses one that answers.
     #[arg(
         long,
@@ -62,8 +63,15 @@ impl std::fmt::Debug for EtcdArgs {
 }
 
 impl EtcdArgs {
+    /// Chooses one of the members that the flags name. Fails, with the cause for each, if none has a quorum.
+    pub(super) async fn reach(&self) -> Result<(Arc<Endpoints>, Answer), CliError> {
+        let endpoints = Endpoints::new(self.endpoints()?);
+        let answer = endpoints.choose().await.map_err(failed)?;
+        Ok((Arc::new(endpoints), answer))
+    }
+
     /// The members that the flags name. There is at least one.
-    pub fn endpoints(&self) -> Result<Vec<Endpoint>, CliError> {
+    pub(crate) fn endpoints(&self) -> Result<Vec<Endpoint>, CliError> {
         if let Some((name, flag)) = UNSUPPORTED_VARIABLES
             .iter()
             .find(|(name, _)| variable(name).is_some())

@@ -12,7 +12,7 @@ const GRACE: Duration = Duration::from_secs(3);
 
 /// Whether the process got a signal to stop.
 #[derive(Debug, Clone)]
-pub struct Interrupt(CancellationToken);
+pub(crate) struct Interrupt(CancellationToken);
 
 impl Interrupt {
     /// Starts to listen for SIGINT and SIGTERM. A second signal ends the process at once.
@@ -39,7 +39,7 @@ impl Interrupt {
 
     /// Runs a command that may be given up at any point. As the first process of a container, it would ignore signals
     /// otherwise.
-    pub async fn or(command: impl Future<Output = Result<Exit, CliError>>) -> Result<Exit, CliError> {
+    pub(crate) async fn or(command: impl Future<Output = Result<Exit, CliError>>) -> Result<Exit, CliError> {
         Self::listen()?.unless_stopped(command).await?
     }
 

@@ -1,43 +1,31 @@
-//! `keys` and `objects`, with their verb `restore`: shows what it would write into a running etcd, asks, and writes it.
+//! `keys restore` and `objects restore`: show what would be written into a running etcd, ask, and write it.
 
 mod report;
 
-use std::{env, io, path::PathBuf, process::ExitCode};
+use std::{env, io, path::PathBuf};
 
-use backup_cli::{
-    CliError, CommonArgs, EtcdArgs, Exit, Interrupt, KeySource, KeysVerb, ObjectsVerb, SelectorArgs,
-    SnapshotFile,
+use etcd_backup::{
+    etcd::target::Target,
+    key_restore::{
+        KeyRestore, KeyRestoreError, Limits, Mode, Objects, ProgressReporter, ReadKeys, Site, Subject,
+        Summary,
+    },
+    keys,
+    restore::RestorePoint,
 };
-use etcd_backup::{keys, restore::RestorePoint};
 use kube_objects::{Scope, undelete::Obstacle};
-use steward_proto::v1::RestoreKeysResult;
 use tokio::task::spawn_blocking;
 use user_input::time_flags::{self, Point};
 
 use self::report::{KeysReport, note, prompt};
-use super::{failed, reach};
 use crate::{
-    etcd::target::Target,
-    key_restore::{KeyRestore, KeyRestoreError, Limits, Mode, Objects, ReadKeys, Site, Subject},
-    operations::ProgressReporter,
+    error::{CliError, failed},
+    etcd::EtcdArgs,
+    exit::Exit,
+    keys::source::{file_target, open_source},
+    objects::SelectorArgs,
+    store::CommonArgs,
 };
-
-#[derive(Debug, clap::Subcommand)]
-pub enum Verb {
-    #[command(flatten)]
-    Read(Box<KeysVerb>),
-    /// Restore the keys under a prefix from the backups into a running etcd, after a preview and a confirmation.
-    Restore(Box<KeysArgs>),
-}
-
-#[derive(Debug, clap::Subcommand)]
-pub enum VerbForObjects {
-    #[command(flatten)]
-    Read(Box<ObjectsVerb>),
-    /// Restore deleted or overwritten objects with their UIDs into a running cluster, after a preview and a
-    /// confirmation.
-    Restore(Box<ObjectsArgs>),
-}
 
 #[derive(Debug, clap::Args)]
 pub struct KeysArgs {
@@ -54,7 +42,7 @@ pub struct KeysArgs {
     #[arg(long)]
     exact: bool,
     #[command(flatten)]
-    restore: Args,
+    pub(super) restore: Args,
 }
 
 #[derive(Debug, clap::Args)]
@@ -78,11 +66,11 @@ pub struct ObjectsArgs {
     #[arg(long = "known-key", value_name = "KEY")]
     known_keys: Vec<String>,
     #[command(flatten)]
-    restore: Args,
+    pub(super) restore: Args,
 }
 
 #[derive(Debug, clap::Args)]
-struct Args {
+pub(super) struct Args {
     /// The timeline to restore from, as `list` shows it. Needed only if several timelines in the store match.
     #[arg(long, value_name = "ID")]
     timeline: Option<String>,
@@ -98,7 +86,7 @@ struct Args {
     #[command(flatten)]
     etcd: EtcdArgs,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(super) common: CommonArgs,
     /// Read a full snapshot from this file instead of a store. Without --at, its last state is restored.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["provider", "timeline"])]
     db: Option<PathBuf>,
@@ -116,40 +104,21 @@ struct Args {
     max_request_bytes: Option<usize>,
 }
 
-pub async fn run(verb: Verb) -> ExitCode {
-    match verb {
-        Verb::Read(verb) => backup_cli::run(backup_cli::Command::Keys(verb)).await,
-        Verb::Restore(args) => {
-            let subject = Subject::Keys(keys::selection(&args.prefix, args.single));
-            let work = restore(&args.restore, subject, args.at.as_ref(), args.exact);
-            run_restore(&args.restore, work).await
-        }
-    }
+pub(super) async fn keys(args: &KeysArgs) -> Result<Exit, CliError> {
+    let subject = Subject::Keys(keys::selection(&args.prefix, args.single));
+    restore(&args.restore, subject, args.at.as_ref(), args.exact).await
 }
 
-pub async fn run_for_objects(verb: VerbForObjects) -> ExitCode {
-    match verb {
-        VerbForObjects::Read(verb) => backup_cli::run(backup_cli::Command::Objects(verb)).await,
-        VerbForObjects::Restore(args) => {
-            let work = async {
-                // A name must not overwrite its namesakes in other namespaces unless the user has asked for all.
-                let selector = args.objects.selector(Scope::NoNamespace)?;
-                let selector = selector.with_filter(args.labels.as_deref(), args.release.as_deref());
-                let objects = Objects {
-                    selector: selector.map_err(|error| CliError::Usage(error.to_string()))?,
-                    is_partial: args.partial,
-                    known_keys: args.known_keys.clone(),
-                };
-                restore(&args.restore, Subject::Objects(objects), args.at.as_ref(), false).await
-            };
-            run_restore(&args.restore, work).await
-        }
-    }
-}
-
-async fn run_restore(args: &Args, work: impl Future<Output = Result<Exit, CliError>>) -> ExitCode {
-    backup_cli::log_to_stderr();
-    backup_cli::exit_code(Interrupt::or(Box::pin(work)).await, args.common.output.format)
+pub(super) async fn objects(args: &ObjectsArgs) -> Result<Exit, CliError> {
+    // A name must not overwrite its namesakes in other namespaces unless the user has asked for all.
+    let selector = args.objects.selector(Scope::NoNamespace)?;
+    let selector = selector.with_filter(args.labels.as_deref(), args.release.as_deref());
+    let objects = Objects {
+        selector: selector.map_err(|error| CliError::Usage(error.to_string()))?,
+        is_partial: args.partial,
+        known_keys: args.known_keys.clone(),
+    };
+    restore(&args.restore, Subject::Objects(objects), args.at.as_ref(), false).await
 }
 
 async fn restore(
@@ -158,11 +127,11 @@ async fn restore(
     point: Option<&Point>,
     is_exact: bool,
 ) -> Result<Exit, CliError> {
-    let source = KeySource::open(&args.common.store, args.db.as_deref())?;
+    let source = open_source(&args.common.store, args.db.as_deref())?;
     if args.db.is_some() {
-        SnapshotFile::target(point)?;
+        file_target(point)?;
     }
-    let (endpoints, answer) = reach(&args.etcd).await?;
+    let (endpoints, answer) = args.etcd.reach().await?;
     let url = endpoints.chosen().url.clone();
     let limits = Limits::new(
         args.quota.or(answer.quota),
@@ -170,7 +139,7 @@ async fn restore(
         args.max_request_bytes,
     );
     let mut restore = KeyRestore {
-        site: Site::of_command(Target::Endpoints(endpoints), source, limits, &args.temp_dir),
+        site: Site::new(Target::Endpoints(endpoints), source, limits, &args.temp_dir),
         subject,
         point: point.cloned().map_or_default(RestorePoint::from),
         timeline: args.timeline.clone(),
@@ -180,7 +149,8 @@ async fn restore(
     };
     let mut read = ReadKeys::default();
     let looked = attempt(&restore, &mut read).await?;
-    let preview = KeysReport::new(&looked, &restore);
+    let consent = looked.consent.clone();
+    let preview = KeysReport::new(looked, &restore);
     if args.dry_run || preview.keys.changes_nothing() || preview.failure().is_some() {
         args.common.output.print(&preview)?;
         return preview
@@ -205,15 +175,15 @@ async fn restore(
         // The user must learn how to undo the restore, even if the command is interrupted.
         note(undo.insert(preview.undo(timeline.as_deref())));
     }
-    restore.consent = looked.preview;
-    let done = KeysReport::new(&attempt(&restore, &mut read).await?, &restore).after(preview, undo);
+    restore.consent = Some(consent);
+    let done = KeysReport::new(attempt(&restore, &mut read).await?, &restore).after(preview, undo);
     args.common.output.print(&done)?;
     done.failure()
         .map_or(Ok(Exit::Done), |failure| Err(failed(failure)))
 }
 
-async fn attempt(restore: &KeyRestore, read: &mut ReadKeys) -> Result<RestoreKeysResult, CliError> {
-    let result = Box::pin(restore.run(read, &ProgressReporter::default())).await;
+async fn attempt(restore: &KeyRestore, read: &mut ReadKeys) -> Result<Summary, CliError> {
+    let result = restore.run(read, &ProgressReporter::default()).await;
     result.map_err(explained)
 }
 
@@ -221,7 +191,7 @@ async fn attempt(restore: &KeyRestore, read: &mut ReadKeys) -> Result<RestoreKey
 fn explained(error: KeyRestoreError) -> CliError {
     match error {
         KeyRestoreError::Backups(refusal) => (*refusal).into(),
-        KeyRestoreError::File(error) => *error,
+        KeyRestoreError::File(packed) => packed.into(),
         KeyRestoreError::QuotaTooSmall { size, quota } => failed(format!(
             "with the restored keys, the database would grow to {} MiB, which leaves other clients too \
              little of the quota of {} MiB: pass etcd's actual quota with --quota, compact and defragment, \

@@ -1,11 +1,9 @@
 //! The commands for backups: `list`, `verify`, `restore`, `compact`, `copy`, `explain`, `prune`, `probe`, `keys`, `objects` and `dump`
-//! need no running etcd, `snapshot` takes a snapshot of one, and `prove` starts its own.
+//! need no running etcd. `snapshot` backs one up, `keys restore` and `objects restore` write into one, and `prove` starts its own.
 //!
 //! Results go to standard output, as a table or as one JSON document; progress, warnings and errors go to
 //! standard error. For exit codes see [`Exit`].
 //!
-//! The steward extends `snapshot`, `keys` and `objects` with features that need a running etcd. Those share the
-//! flags, errors and output of this crate.
 
 mod compact;
 mod copy;
@@ -15,11 +13,12 @@ mod etcd;
 mod exit;
 mod explain;
 mod interrupt;
+mod key_restore;
 mod keys;
 mod list;
 mod objects;
 mod output;
-mod packing;
+
 mod probe;
 mod progress;
 mod prove;
@@ -35,27 +34,16 @@ mod verify;
 use std::{io::IsTerminal as _, process::ExitCode};
 
 use clap::Subcommand;
+use futures::future::LocalBoxFuture;
 use tracing_subscriber::{EnvFilter, fmt};
 
-pub use self::{
-    error::CliError,
-    etcd::EtcdArgs,
-    exit::Exit,
-    interrupt::Interrupt,
-    keys::{
-        Verb as KeysVerb,
-        source::{SnapshotFile, Source as KeySource},
-    },
-    objects::{SelectorArgs, Verb as ObjectsVerb},
-    output::{Format, Output, Report},
-    retention::RetentionArgs,
-    snapshot::Args as SnapshotArgs,
-    store::{CommonArgs, StoreArgs},
-    timeline::TimelineArgs,
-};
+pub use self::snapshot::continuous::RegisterMetrics;
+use self::{error::CliError, exit::Exit, interrupt::Interrupt, output::Format, timeline::TimelineArgs};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Back up any running etcd continuously, or take one full snapshot of it.
+    Snapshot(Box<snapshot::continuous::Args>),
     /// List the timelines and snapshots in a backup store.
     List(list::Args),
     /// Check that snapshots are intact and have no gaps, and that the newest state can be restored.
@@ -75,14 +63,32 @@ pub enum Command {
     Prune(prune::Args),
     /// Test access to a store: list its objects, then write, read and delete a small test object.
     Probe(probe::Args),
-    #[command(skip)]
-    Keys(Box<keys::Verb>),
-    #[command(skip)]
-    Objects(Box<objects::Verb>),
+
     /// Print the key revisions in an etcd database, one per line.
     Dump(dump::Args),
-    #[command(skip)]
-    Snapshot(Box<snapshot::Args>),
+    /// Show which keys fill the database, when keys changed and their earlier values, or restore keys.
+    #[command(subcommand)]
+    Keys(KeysVerb),
+    /// Show who changed Kubernetes objects and their earlier versions, or restore deleted objects.
+    #[command(subcommand)]
+    Objects(ObjectsVerb),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum KeysVerb {
+    #[command(flatten)]
+    Read(Box<keys::Verb>),
+    /// Restore the keys under a prefix from the backups into a running etcd, after a preview and a confirmation.
+    Restore(Box<key_restore::KeysArgs>),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ObjectsVerb {
+    #[command(flatten)]
+    Read(Box<objects::Verb>),
+    /// Restore deleted or overwritten objects with their UIDs into a running cluster, after a preview and a
+    /// confirmation.
+    Restore(Box<key_restore::ObjectsArgs>),
 }
 
 impl Command {
@@ -97,18 +103,32 @@ impl Command {
             Self::Prove(args) => args.common.output.format,
             Self::Prune(args) => args.common.output.format,
             Self::Probe(args) => args.common.output.format,
+            Self::Keys(KeysVerb::Restore(args)) => args.restore.common.output.format,
+            Self::Objects(ObjectsVerb::Restore(args)) => args.restore.common.output.format,
             // Streams of records, to which no error can be added.
             Self::Dump(_) | Self::Keys(_) | Self::Objects(_) => Format::Table,
-            Self::Snapshot(args) => args.common.output.format,
+            Self::Snapshot(args) => args.snapshot.common.output.format,
         }
     }
 }
 
 /// Runs a command, and prints its result or its error.
-pub async fn run(command: Command) -> ExitCode {
-    log_to_stderr();
+pub fn run(command: Command, metrics: RegisterMetrics) -> LocalBoxFuture<'static, ExitCode> {
     let format = command.format();
-    let result = match command {
+    Box::pin(async move {
+        let result = Box::pin(execute(command, metrics)).await;
+        result
+            .unwrap_or_else(|error| output::print_error(&error, format))
+            .into()
+    })
+}
+
+async fn execute(command: Command, metrics: RegisterMetrics) -> Result<Exit, CliError> {
+    // Continuous backups have their own flags for logs.
+    if !matches!(&command, Command::Snapshot(args) if !args.snapshot.once) {
+        log_to_stderr();
+    }
+    match command {
         Command::List(args) => list::run(args).await,
         Command::Verify(args) => verify::run(args).await,
         Command::Restore(args) => restore::run(*args).await,
@@ -118,23 +138,20 @@ pub async fn run(command: Command) -> ExitCode {
         Command::Prove(args) => Interrupt::or(Box::pin(prove::run(args))).await,
         Command::Prune(args) => Interrupt::or(prune::run(args)).await,
         Command::Probe(args) => Interrupt::or(probe::run(args)).await,
-        Command::Keys(verb) => Interrupt::or(Box::pin(keys::run(*verb))).await,
-        Command::Objects(verb) => Interrupt::or(Box::pin(objects::run(*verb))).await,
+        Command::Keys(KeysVerb::Restore(args)) => Interrupt::or(Box::pin(key_restore::keys(&args))).await,
+        Command::Keys(KeysVerb::Read(verb)) => Interrupt::or(Box::pin(keys::run(*verb))).await,
+        Command::Objects(ObjectsVerb::Restore(args)) => {
+            Interrupt::or(Box::pin(key_restore::objects(&args))).await
+        }
+        Command::Objects(ObjectsVerb::Read(verb)) => Interrupt::or(Box::pin(objects::run(*verb))).await,
         Command::Dump(args) => dump::run(args),
-        Command::Snapshot(args) => snapshot::run(*args).await,
-    };
-    exit_code(result, format)
-}
-
-/// Prints the error of a command, if it has failed.
-pub fn exit_code(result: Result<Exit, CliError>, format: Format) -> ExitCode {
-    result
-        .unwrap_or_else(|error| output::print_error(&error, format))
-        .into()
+        Command::Snapshot(args) if args.snapshot.once => snapshot::run(args.snapshot).await,
+        Command::Snapshot(args) => Box::pin(snapshot::continuous::run(*args, metrics)).await,
+    }
 }
 
 /// Logs warnings and errors, or what `DRUID_LOG_FILTER` selects.
-pub fn log_to_stderr() {
+fn log_to_stderr() {
     let filter = EnvFilter::try_from_env("DRUID_LOG_FILTER").unwrap_or_else(|_| EnvFilter::new("warn"));
     let logs = fmt()
         .with_env_filter(filter)

@@ -214,7 +214,7 @@ impl Report for ListReport {
             writeln!(out, "manifest without its snapshot: {key}")?;
         }
         if !self.chunks.is_empty() {
-            let chunks = terminal::counted(self.chunks.len(), "chunk");
+            let chunks = plain_text::counted(self.chunks.len(), "chunk");
             writeln!(out, "{chunks} of unfinished uploads")?;
         }
         Ok(())

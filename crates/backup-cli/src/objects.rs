@@ -27,7 +27,7 @@ pub enum Verb {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct SelectorArgs {
+pub(crate) struct SelectorArgs {
     /// The objects, as for kubectl: deploy/web, secrets, or secrets db db-admin. By default all but Events and Leases.
     #[arg(value_name = "TYPE[/NAME]")]
     arguments: Vec<String>,
@@ -44,7 +44,7 @@ pub struct SelectorArgs {
 
 impl SelectorArgs {
     /// The scope is `default` unless a flag names one.
-    pub fn selector(&self, default: Scope) -> Result<Selector, CliError> {
+    pub(crate) fn selector(&self, default: Scope) -> Result<Selector, CliError> {
         let scope = match &self.namespace {
             Some(name) => Scope::Namespace(name.clone()),
             None if self.all_namespaces => Scope::AllNamespaces,

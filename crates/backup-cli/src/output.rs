@@ -19,14 +19,14 @@ use tracing::warn;
 use super::{error::CliError, exit::Exit};
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct Output {
+pub(crate) struct Output {
     /// How to print the result.
     #[arg(short = 'o', long = "output", value_enum, default_value_t = Format::Table)]
     pub format: Format,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     /// Human-readable text.
     Table,
     /// One JSON document, or one JSON object per line for `keys log` and `keys diff`.
@@ -34,13 +34,13 @@ pub enum Format {
 }
 
 /// A result that can be printed in both formats.
-pub trait Report: Serialize {
+pub(crate) trait Report: Serialize {
     /// `out` escapes the text, and makes [one line](terminal::Lines) of each `writeln!`.
     fn table(&self, out: &mut dyn Write) -> io::Result<()>;
 }
 
 impl Output {
-    pub fn print(&self, report: &impl Report) -> Result<(), CliError> {
+    pub(crate) fn print(&self, report: &impl Report) -> Result<(), CliError> {
         let mut out = BufWriter::new(io::stdout().lock());
         let written = match self.format {
             Format::Table => report.table(&mut terminal::Lines(&mut out)),
@@ -64,7 +64,11 @@ pub(super) fn write_job_report(report: &JobReport) {
 }
 
 fn write_json(out: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
-    writeln!(out, "{}", terminal::escape(&serde_json::to_string_pretty(value)?))
+    writeln!(
+        out,
+        "{}",
+        plain_text::escape(&serde_json::to_string_pretty(value)?)
+    )
 }
 
 /// A stored snapshot, as JSON output has it.
@@ -169,7 +173,7 @@ pub(super) fn print_error(error: &CliError, format: Format) -> Exit {
     let line = lines.join("; ");
     write_job_report(&JobReport::failed(
         error.reason(),
-        &terminal::escape_line(&line),
+        &plain_text::escape_line(&line),
         error.is_retryable(),
     ));
     if format == Format::Json {

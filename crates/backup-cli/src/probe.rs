@@ -57,7 +57,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
 impl Report for ProbeReport {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "{} can be listed, written and read", self.store)?;
-        let snapshots = terminal::counted(self.snapshots, "snapshot");
+        let snapshots = plain_text::counted(self.snapshots, "snapshot");
         match (self.snapshots, &self.cluster_id) {
             (0, _) => writeln!(out, "The store contains no snapshots")?,
             (_, None) => writeln!(out, "The store contains {snapshots}")?,

@@ -57,7 +57,7 @@ pub struct Args {
     /// The kind of credentials that the stewards log in to etcd with. The test fails if a restore would refuse the
     /// data because of them.
     #[arg(long, value_enum, env = "RESTORE_CREDENTIALS")]
-    credentials: Option<Credentials>,
+    credentials: Option<CredentialsName>,
     /// etcd's quota. The test fails if the restored database is larger.
     #[arg(long, value_name = "BYTES", env = "RESTORE_QUOTA")]
     quota: Option<u64>,
@@ -79,7 +79,7 @@ impl Args {
                 ..Recorded::default()
             },
             destination: Some(Destination {
-                credentials: self.credentials,
+                credentials: self.credentials.map(Credentials::from),
                 logins: None,
                 allows_auth_loss: self.without_authentication,
                 replaces: Replaces::Nothing,
@@ -178,10 +178,33 @@ impl Report for Restored {
             sha256,
             seconds,
         } = self;
-        let keys = terminal::counted(*keys, "key");
+        let keys = plain_text::counted(*keys, "key");
         writeln!(
             out,
             "Restored and started etcd in {seconds} s: {keys} at revision {revision}, SHA-256 {sha256}"
         )
+    }
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum CredentialsName {
+    /// Nothing.
+    None,
+    /// A client certificate, whose common name may be a user of etcd.
+    Certificate,
+    /// The name and the password of a user.
+    Password,
+    /// They switch authentication on or off in the restored data, and add a user of their own.
+    Own,
+}
+
+impl From<CredentialsName> for Credentials {
+    fn from(name: CredentialsName) -> Self {
+        match name {
+            CredentialsName::None => Self::None,
+            CredentialsName::Certificate => Self::Certificate,
+            CredentialsName::Password => Self::Password,
+            CredentialsName::Own => Self::Own,
+        }
     }
 }

@@ -71,8 +71,8 @@ struct PruneReport {
 
 impl Report for PruneReport {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let fulls = terminal::counted(self.fulls, "full snapshot");
-        let deltas = terminal::counted(self.deltas, "delta snapshot");
+        let fulls = plain_text::counted(self.fulls, "full snapshot");
+        let deltas = plain_text::counted(self.deltas, "delta snapshot");
         writeln!(out, "Deleted {fulls} and {deltas}")
     }
 }

@@ -9,7 +9,10 @@ mod wal_dir;
 
 use std::path::Path;
 
-use etcd_backup::restore::{Backups, Damage, Fallback, NewDataDir, RemoteChain};
+use etcd_backup::{
+    restore::{Backups, Damage, Fallback, NewDataDir, RemoteChain},
+    snapshot::file,
+};
 use etcd_storage::{assemble::History, object::RestoreTarget, restore::Options};
 use tokio::task::spawn_blocking;
 
@@ -24,7 +27,6 @@ use super::{
     error::{CliError, open_database},
     exit::Exit,
     interrupt::Interrupt,
-    packing,
     progress::ProgressBar,
 };
 
@@ -62,7 +64,7 @@ impl Job<'_> {
     async fn restore_file(&self, path: &Path) -> Result<(RestoreReport, Options), CliError> {
         let new = self.args.new_cluster(|| fingerprint::of_file(path))?;
         let locked = open_database(path)?;
-        let chain = packing::chain_of(path, self.args.store.encryption())?;
+        let chain = file::chain_of(path, self.args.store.encryption())?;
         let raise = Raise::of_file(self.args, &new, &chain.base)?;
         let options = self.options(&new, RestoreTarget::Latest, raise);
         let (used, interrupt) = (options.clone(), self.interrupt.clone());

@@ -14,7 +14,7 @@ use snapstore::{
 use user_input::time_flags;
 
 #[derive(Debug, clap::Args)]
-pub struct RetentionArgs {
+pub(crate) struct RetentionArgs {
     /// The retention policy, which decides which full snapshots are kept.
     #[arg(long, value_enum, default_value_t = PolicyName::LimitBased)]
     garbage_collection_policy: PolicyName,
@@ -39,7 +39,7 @@ enum PolicyName {
 }
 
 impl RetentionArgs {
-    pub fn policy(&self) -> Policy {
+    pub(crate) fn policy(&self) -> Policy {
         Policy {
             fulls: match self.garbage_collection_policy {
                 _ if self.keep_all => KeepFulls::All,

@@ -1,6 +1,8 @@
 //! `snapshot --once`: stores a full snapshot of a running etcd.
 
+pub(super) mod continuous;
 mod place;
+mod scratch;
 
 use std::{
     env,
@@ -26,7 +28,7 @@ use super::{
 };
 
 #[derive(Debug, clap::Args)]
-pub struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     pub common: CommonArgs,
     /// Take one full snapshot and exit.

@@ -11,7 +11,7 @@ use super::{error::CliError, output::Output};
 
 /// The flags of every command that works on one store.
 #[derive(Debug, Clone, clap::Args)]
-pub struct CommonArgs {
+pub(crate) struct CommonArgs {
     #[command(flatten)]
     pub store: StoreArgs,
     #[command(flatten)]
@@ -19,7 +19,7 @@ pub struct CommonArgs {
 }
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct StoreArgs {
+pub(crate) struct StoreArgs {
     #[arg(long = "store-provider", value_name = "PROVIDER")]
     #[arg(help = format!("{}. By default $STORAGE_PROVIDER. Required, unless the command reads a file instead of a store", Provider::choices()))]
     provider: Option<Provider>,
@@ -98,7 +98,7 @@ pub(super) struct SourceArgs {
 }
 
 impl StoreArgs {
-    pub fn open(&self) -> Result<Arc<SnapshotStore>, CliError> {
+    pub(crate) fn open(&self) -> Result<Arc<SnapshotStore>, CliError> {
         self.open_as(StoreRole::Primary)
     }
 

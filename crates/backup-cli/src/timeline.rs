@@ -3,7 +3,7 @@
 use etcd_backup::restore::{Purpose, Rules};
 
 #[derive(Debug, Clone, Default, clap::Args)]
-pub struct TimelineArgs {
+pub(crate) struct TimelineArgs {
     /// The timeline to use, as `list` shows it. Needed only if the store contains several timelines and the choice is
     /// ambiguous.
     #[arg(long, value_name = "ID")]
@@ -15,7 +15,7 @@ pub struct TimelineArgs {
 
 impl TimelineArgs {
     /// The rules for the newest state.
-    pub fn rules(&self, purpose: Purpose) -> Rules {
+    pub(crate) fn rules(&self, purpose: Purpose) -> Rules {
         Rules {
             timeline: self.timeline.clone(),
             ..Rules::newest(purpose, self.etcd_uid.as_deref())

@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use api::{
-    backup_access::BackupAccess,
     labels::component,
     names,
     retention::Retention,
@@ -50,7 +49,7 @@ pub fn due_at(etcd: &Etcd, config: &Config) -> Option<Timestamp> {
 
 /// Whether the store and the keys of the spec match the newest chain. Also true if no chain is recorded.
 pub fn opens_newest_chain(etcd: &Etcd) -> bool {
-    let compared = BackupAccess::of(etcd).zip(etcd.newest_chain());
+    let compared = etcd.backup_access().zip(etcd.newest_chain());
     compared.is_none_or(|(access, chain)| access.opens(chain).is_ok())
 }
 

@@ -84,7 +84,7 @@ pub fn assess(
         return last_health(previous);
     }
     let reported = ReportedBackups::new(members, previous, now);
-    let access = BackupAccess::of(&cluster.etcd);
+    let access = cluster.etcd.backup_access();
     let newest = newest_backups(&reported, access.as_ref(), previous, hibernates);
     let mismatch = compare(access.as_ref(), newest.chain.as_ref());
 
@@ -225,7 +225,11 @@ fn secondary(
     reported: &ReportedBackups<'_>,
     newest: &NewestBackups,
 ) -> Option<Condition> {
-    let access = BackupAccess::secondary(&cluster.etcd.spec.backup, cluster.etcd.backup_secrets())?;
+    let access = cluster
+        .etcd
+        .spec
+        .backup
+        .secondary_access(cluster.etcd.backup_secrets())?;
     let copy = reported.record.and_then(|record| record.secondary_chain.as_ref());
     let mismatch = compare(Some(&access), copy)
         .map(|mismatch| mismatched(SECONDARY_BACKUP_READY, &mismatch, newest.up_to_date.is_some()));

@@ -34,9 +34,9 @@ mod trial;
 use std::{path::PathBuf, time::Duration};
 
 use futures::future::try_join_all;
+use plain_text::counted;
 use serde::Serialize;
 use serde_json::{Value, json};
-use terminal::counted;
 use tokio::time::{Instant, sleep};
 use user_input::time_flags;
 

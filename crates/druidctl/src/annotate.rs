@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use api::labels::annotation;
+use plain_text::counted;
 use serde_json::json;
-use terminal::counted;
 use user_input::time_flags;
 
 use crate::{

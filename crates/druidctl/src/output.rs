@@ -6,8 +6,8 @@ pub(crate) mod prompt;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use jiff::Timestamp;
+pub(crate) use plain_text::{escape, escape_line};
 use serde::Serialize;
-pub(crate) use terminal::{escape, escape_line};
 
 use crate::error::{CtlError, Result, io_error};
 

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use etcd_backup::restore::{Backups, Purpose, Refusal, Rules};
+use etcd_backup::{
+    Backups,
+    restore::{Purpose, Refusal, Rules},
+};
 use snapstore::{Provider, StoreConfig, manifest::Signing};
 
 #[tokio::main]

@@ -11,7 +11,8 @@
 //! - `prefix::watch` detects another cluster that stores its backups in the same place.
 //! - `secondary` copies the backups to a second store.
 //!
-//! `findings` caches what these tasks have learned about the stored snapshots.
+//! `findings` caches what these tasks have learned about the stored snapshots. All that they need of a steward's own member,
+//! and all that they report about it, passes through [`Member`].
 //!
 //! # Invariants
 //!
@@ -38,12 +39,15 @@ mod context;
 mod deduplicator;
 mod delta;
 mod election;
+mod facts;
 mod fence;
 mod fenced_store;
 mod final_request;
 mod findings;
+mod handle;
 mod health;
-mod mounts;
+mod member;
+mod metrics;
 mod owner;
 mod prefix;
 mod retention;
@@ -60,9 +64,12 @@ mod upload;
 mod verification;
 
 pub use self::{
-    context::{BackupDependencies, SecondaryStore},
-    mounts::Mounts,
+    context::{BackupDependencies, Cluster, SecondaryStore},
+    facts::{ClusterFacts, Restoration},
+    handle::{BackupError, BackupHandle, BackupState, Finality, NewestChain, SnapshotMarks},
+    member::{Check, Coverage, Event, Finding, Member, Report},
+    metrics::BackupMetrics,
     owner::BackupOwner,
-    settings::{BackupSettings, SettingsError},
-    snapshotter::OfflineSnapshots,
+    settings::BackupSettings,
+    snapshotter::{OfflineSnapshots, StoppedEtcd},
 };

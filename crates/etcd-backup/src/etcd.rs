@@ -1,14 +1,22 @@
 //! Connections to etcd, and calls with a deadline.
 
+pub mod answer;
 mod auth_revision;
 mod auth_status;
+mod batching;
 mod channel;
 mod diagnosis;
 mod endpoint;
+pub mod endpoints;
 mod fault;
 mod login;
 mod probe;
+pub mod quota;
+mod requests;
+pub mod session;
+pub mod target;
 mod tls;
+pub mod watch;
 
 use std::{
     error::Error,
@@ -28,6 +36,7 @@ pub use self::{
     endpoint::{Endpoint, Password, TlsFiles},
     fault::Fault,
     login::{Login, LoginFault},
+    requests::{Consistency, alarms, count_keys, hex_id, linearizable_read, list_members, revision},
     tls::{Tls, Trust},
 };
 

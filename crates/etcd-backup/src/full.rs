@@ -16,7 +16,7 @@ use etcd_storage::{
     validate::StoredDatabase,
 };
 use file_system::space::{Disk, Reserve};
-use indicatif::HumanBytes;
+
 use tempfile::NamedTempFile;
 use tokio::sync::mpsc;
 use tracing::instrument;
@@ -157,10 +157,7 @@ struct LimitedFile {
 impl Write for LimitedFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.written + bytes.len() as u64 > self.limit {
-            let cause = format!(
-                "the compressed snapshot needs more than {}",
-                HumanBytes(self.limit)
-            );
+            let cause = format!("the compressed snapshot needs more than {} MiB", self.limit >> 20);
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, cause));
         }
         self.reserve

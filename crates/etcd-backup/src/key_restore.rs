@@ -30,27 +30,25 @@ mod deletions;
 mod error;
 mod limits;
 mod live;
-pub mod names;
+
 mod objects;
 mod present;
+mod progress;
 mod report;
 mod site;
 mod source;
 mod subject;
+mod summary;
 mod verdict;
 
 use std::{collections::BTreeSet, mem, time::Duration};
 
-use etcd_backup::{
-    keys::Selection,
-    restore::{Backups, RestorePoint, Rules},
-};
+use futures::future::BoxFuture;
 use kube_objects::Marker;
-use steward_proto::v1::{KeysPreview, RestoreKeysResult};
+use restore_preview::Request;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-pub(crate) use self::report::shorten;
 use self::{
     batch::Batch,
     batches::Batches,
@@ -62,9 +60,20 @@ use self::{
     verdict::{Entry, KeyPolicy, Verdict},
 };
 pub use self::{
-    error::KeyRestoreError, limits::Limits, objects::Objects, site::Site, subject::Subject, verdict::Mode,
+    error::KeyRestoreError,
+    limits::Limits,
+    objects::Objects,
+    progress::ProgressReporter,
+    report::MAX_NAMES,
+    site::{Host, Site},
+    subject::Subject,
+    summary::{Consent, Summary},
+    verdict::Mode,
 };
-use crate::operations::ProgressReporter;
+use crate::{
+    keys::Selection,
+    restore::{Backups, RestorePoint, Rules},
+};
 
 /// The shortest pause after a transaction. The restore pauses for as long as the transaction took, to leave etcd to
 /// other clients at least half of the time.
@@ -81,7 +90,7 @@ pub struct KeyRestore {
     pub timeline: Option<String>,
     pub mode: Mode,
     /// The preview to which the user has agreed. Without a consent, nothing is written.
-    pub consent: Option<KeysPreview>,
+    pub consent: Option<Consent>,
     /// The cluster's revision before the first attempt with this consent.
     pub start_revision: i64,
 }
@@ -95,21 +104,30 @@ pub struct ReadKeys {
 }
 
 impl KeyRestore {
-    pub async fn run(
-        &self,
-        read: &mut ReadKeys,
-        progress: &ProgressReporter,
-    ) -> Result<RestoreKeysResult, KeyRestoreError> {
-        let live = LiveKeys::connect(&self.site, self.consent.as_ref()).await?;
-        live.check_room(self.site.limits, 0).await?;
-        match &self.subject {
-            Subject::Keys(selection) => {
-                Box::pin(self.restore_keys(selection, &mut read.keys, live, progress)).await
-            }
-            Subject::Objects(objects) => {
-                Box::pin(objects::run(self, objects, &mut read.objects, live, progress)).await
-            }
-        }
+    pub fn run<'a>(
+        &'a self,
+        read: &'a mut ReadKeys,
+        progress: &'a ProgressReporter,
+    ) -> BoxFuture<'a, Result<Summary, KeyRestoreError>> {
+        Box::pin(async move {
+            let live = LiveKeys::connect(&self.site, self.consent.as_ref()).await?;
+            live.check_room(self.site.limits, 0).await?;
+            let mut summary = match &self.subject {
+                Subject::Keys(selection) => {
+                    Box::pin(self.restore_keys(selection, &mut read.keys, live, progress)).await?
+                }
+                Subject::Objects(objects) => {
+                    Box::pin(objects::run(self, objects, &mut read.objects, live, progress)).await?
+                }
+            };
+            summary.keys.source_revision = summary.consent.source_revision;
+            summary.keys.request = Request {
+                is_for_objects: matches!(self.subject, Subject::Objects(_)),
+                is_undelete: self.point == RestorePoint::Latest && self.site.store().is_some(),
+                is_partial: matches!(&self.subject, Subject::Objects(objects) if objects.is_partial),
+            };
+            Ok(summary)
+        })
     }
 
     /// Waits until the backups have the values that the subject had at `revision`, and returns their timeline.
@@ -137,7 +155,7 @@ impl KeyRestore {
         kept: &mut Option<Source>,
         live: LiveKeys<'_>,
         progress: &ProgressReporter,
-    ) -> Result<RestoreKeysResult, KeyRestoreError> {
+    ) -> Result<Summary, KeyRestoreError> {
         let limits = self.site.limits;
         let source = if let Some(source) = kept.take() {
             source
@@ -170,12 +188,12 @@ impl KeyRestore {
         } else {
             0
         };
-        let preview = KeysPreview {
+        let preview = Consent {
             cluster_id: pass.live.cluster_id(),
             revision,
             source_revision: source.revision,
             digest: source.digest(selection, self.mode),
-            ..KeysPreview::default()
+            ..Consent::default()
         };
         if self.consent.as_ref().is_some_and(|consent| *consent != preview) {
             return Err(KeyRestoreError::OtherKeys);
@@ -259,7 +277,7 @@ impl<'a> Pass<'a> {
                 self.deleted_entries += usize::from(self.deletions.contains(&entry.key));
                 report.add(entry, verdict);
             }
-            let message = format!("compared {}", terminal::counted(report.keys(), "key"));
+            let message = format!("compared {}", plain_text::counted(report.keys(), "key"));
             self.progress.report(&message, report.keys(), 0, "keys");
         }
         Ok(report)

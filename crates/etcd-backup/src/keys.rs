@@ -9,6 +9,7 @@ pub mod folding;
 mod layout;
 mod log;
 mod printable;
+mod source;
 pub mod top;
 
 use std::{
@@ -30,6 +31,7 @@ pub use self::{
     accidents::AccidentSearch,
     log::{LogItem, Note, Span, log},
     printable::{Printable, parse_key},
+    source::{KeySource, SnapshotFile},
 };
 use crate::restore::{Backups, Plan, Refusal, RemoteChain, RestorePoint, RunError};
 

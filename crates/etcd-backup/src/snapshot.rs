@@ -1,6 +1,7 @@
 //! Reads one stored snapshot: checks its manifest, and downloads its bytes for the storage engine.
 
 mod downloads;
+pub mod file;
 
 use std::sync::Arc;
 

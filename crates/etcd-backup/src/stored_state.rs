@@ -5,14 +5,14 @@
 
 use std::io;
 
-use etcd_backup::{
-    keys::{Keys, Version},
-    keyspace::Cursor,
-};
 use etcd_client::{Client, GetOptions, KeyValue};
 use tokio::task::spawn_blocking;
 
-use crate::etcd::{CALL_TIMEOUT, EtcdError, Fault, call_on_keys, session::Session, target::Target};
+use crate::{
+    etcd::{CALL_TIMEOUT, EtcdError, Fault, call_on_keys, session::Session, target::Target},
+    keys::{Keys, Version},
+    keyspace::Cursor,
+};
 
 /// One read compares at most this many keys, and stops earlier at this many bytes.
 const PAGE_KEYS: usize = 512;

@@ -20,7 +20,6 @@ use std::{sync::Arc, time::Duration};
 
 use api::{
     Namespaced,
-    backup_access::BackupAccess,
     conditions::backup_ready,
     labels::{self, finalizer},
     member_record::Record,
@@ -172,7 +171,7 @@ async fn doubt_about_backups(client: &Client, etcd: &Etcd) -> Result<Option<Stri
     }
     // An edit just before the deletion may not have reached the condition.
     let secrets = read_backup_secrets(client, etcd).await?;
-    let compared = BackupAccess::primary(&etcd.spec.backup, Some(&secrets)).zip(etcd.newest_chain());
+    let compared = etcd.spec.backup.access(Some(&secrets)).zip(etcd.newest_chain());
     let mismatch = compared.and_then(|(access, chain)| access.opens(chain).err());
     Ok(mismatch.map(|mismatch| {
         format!(

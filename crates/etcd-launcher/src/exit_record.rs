@@ -9,10 +9,11 @@ use std::{
     path::Path,
 };
 
+use file_system::space::is_out_of_space;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::files::{is_out_of_space, replace};
+use crate::files::replace;
 
 /// Name of the record on the data volume, in JSON.
 pub const FILE: &str = "exit-record.json";

@@ -1,28 +1,27 @@
 //! Connections to etcd. Each one reads the certificates and the password from their files again, so that
 //! rotated ones are used.
 
-pub mod answer;
-mod batching;
 pub mod downgrade;
-pub mod endpoints;
+
 pub mod logins;
 pub mod peer_port;
-pub mod session;
-pub mod target;
-pub mod user;
-pub mod watch;
 
-use std::{path::PathBuf, time::Duration};
+pub mod user;
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use api::{
     steward::{ClusterMember, auth, certificates_hash, tls},
     v1alpha1::Alarm,
 };
+use async_trait::async_trait;
+use etcd_backup::etcd::target::{OwnMember, Target};
 pub use etcd_backup::etcd::{
-    CALL_TIMEOUT, EtcdError, Fault, call, call_on_keys, connect, get, options, quorum_call,
+    CALL_TIMEOUT, Consistency, EtcdError, Fault, call, call_on_keys, connect, count_keys, get, hex_id,
+    linearizable_read, list_members, options, quorum_call, revision,
 };
 use etcd_backup::{etcd::Tls, restore::Credentials};
-use etcd_client::{Client, GetOptions, GetResponse, Member, MemberListResponse, StatusResponse};
+use etcd_client::{Client, Member, StatusResponse};
 use tokio::{
     net::{TcpStream, lookup_host},
     time::timeout,
@@ -34,16 +33,6 @@ use crate::etcd_config::{running::RunningConfig, with_scheme};
 /// The timeout for checking whether a peer listens. One that runs accepts at once, and one that doesn't must not delay
 /// a start.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// How current a list of members has to be.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Consistency {
-    /// The list is linearizable: it has all committed changes. Use this for decisions.
-    Quorum,
-    /// The list is what the called member has stored. It needs no quorum, and may be stale. Use this to show it, or to
-    /// compare it with other lists.
-    Local,
-}
 
 /// Connects to the members of one cluster, with TLS if the scheme of their URLs is `https`.
 #[derive(Debug, Clone)]
@@ -112,11 +101,6 @@ impl Connector {
     pub async fn remote(&self, urls: &[impl AsRef<str>]) -> Result<Client, EtcdError> {
         let urls: Vec<&str> = urls.iter().map(AsRef::as_ref).collect();
         self.connect(&urls, None).await
-    }
-
-    /// Whether there are a user name and a password.
-    pub fn authenticates(&self) -> bool {
-        !self.passwords().is_empty()
     }
 
     fn has_named_user(&self) -> bool {
@@ -209,6 +193,23 @@ impl Connector {
     }
 }
 
+#[async_trait]
+impl OwnMember for Connector {
+    async fn connect(&self) -> Result<Client, EtcdError> {
+        self.local().await
+    }
+
+    fn authenticates(&self) -> bool {
+        !self.passwords().is_empty()
+    }
+}
+
+impl From<&Connector> for Target {
+    fn from(connector: &Connector) -> Self {
+        Self::Member(Arc::new(connector.clone()))
+    }
+}
+
 /// The scheme with which the running etcd serves its clients. `None` if the configuration can't be read.
 fn running_scheme(running: &RunningConfig) -> Option<&'static str> {
     let urls = running.option("listen-client-urls")?;
@@ -219,65 +220,9 @@ fn running_scheme(running: &RunningConfig) -> Option<&'static str> {
     })
 }
 
-/// Lists the members that the called member knows. The client library can't ask for a linearizable list, so
-/// [`Consistency::Quorum`] makes a linearizable read first, as etcd itself does. Learners and members without
-/// a quorum fail that read.
-#[expect(clippy::disallowed_methods, reason = "the one place that makes the list linearizable")]
-pub async fn list_members(
-    client: &mut Client,
-    consistency: Consistency,
-) -> Result<MemberListResponse, EtcdError> {
-    if consistency == Consistency::Quorum {
-        let read = linearizable_read(quorum_call::CHECK_QUORUM, client).await;
-        if let Err(error) = read
-            && !error.is_refusal_with_quorum()
-        {
-            return Err(error);
-        }
-    }
-    call("list members", CALL_TIMEOUT, client.member_list()).await
-}
-
-/// The cluster's revision, by a linearizable read.
-pub async fn revision(client: &mut Client) -> Result<i64, EtcdError> {
-    let response = linearizable_read("read the revision", client).await?;
-    Ok(response.header().map_or(0, etcd_client::ResponseHeader::revision))
-}
-
-/// Number of keys at a revision. etcd counts them in its index, without reading the values.
-pub(crate) async fn count_keys(client: &Client, revision: i64) -> Result<i64, EtcdError> {
-    let options = GetOptions::new()
-        .with_all_keys()
-        .with_count_only()
-        .with_revision(revision);
-    Ok(get("count the keys", client, b"", &options).await?.count())
-}
-
-/// A linearizable read that returns no key. etcd fails the reads that are in flight when the leader changes, also in a
-/// planned transfer, and expects its clients to repeat them. `name` is what errors call it.
-pub(crate) async fn linearizable_read(name: &'static str, client: &Client) -> Result<GetResponse, EtcdError> {
-    let read = |mut client: Client| async move {
-        loop {
-            match client.get("\0", Some(GetOptions::new().with_count_only())).await {
-                Err(etcd_client::Error::GRpcStatus(status))
-                    if Fault::of(&status) == Some(Fault::LeaderChanged) => {}
-                read => return read,
-            }
-        }
-    };
-    call_on_keys(name, CALL_TIMEOUT, client, read).await
-}
-
-/// The alarms of all members, each with the member's ID. A status has them as text: `memberID:123 alarm:NOSPACE `.
+/// The alarms of all members, each with the member's ID.
 pub fn alarms(status: &StatusResponse) -> impl Iterator<Item = (u64, Alarm)> {
-    status.errors().iter().filter_map(|text| {
-        let (member, alarm) = text.split_once("alarm:")?;
-        // etcd omits `memberID` if it is 0.
-        let id = member
-            .split_once("memberID:")
-            .and_then(|(_, id)| id.trim().parse().ok());
-        Some((id.unwrap_or(0), Alarm::from(alarm.trim())))
-    })
+    etcd_backup::etcd::alarms(status).map(|(member, alarm)| (member, Alarm::from(alarm)))
 }
 
 /// The client URLs that lead to this member alone. A member may also advertise a Service that leads to all members, as
@@ -308,11 +253,6 @@ pub async fn has_address(url: &str) -> bool {
 /// Whether the member is a learner that has never started. A member publishes its client URLs at its first start.
 pub fn is_unstarted_learner(member: &Member) -> bool {
     member.is_learner() && member.client_urls().is_empty()
-}
-
-/// IDs as etcdctl prints them.
-pub fn hex_id(id: u64) -> String {
-    format!("{id:x}")
 }
 
 #[cfg(test)]

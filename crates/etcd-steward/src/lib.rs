@@ -1,7 +1,7 @@
-//! The steward: the sidecar of a member of an etcd cluster. It can also back up a cluster that Druid doesn't run.
+//! The steward: the sidecar of a member of an etcd cluster.
 
 pub mod backup;
-pub mod backup_handle;
+
 pub mod bootstrap;
 pub mod chown;
 mod compat;
@@ -14,10 +14,11 @@ pub mod maintenance;
 pub mod member;
 pub mod metrics;
 pub mod operations;
+pub mod program;
 pub mod rollout;
 pub mod server;
-pub mod standalone;
+
 pub mod startup;
-mod stored_state;
+
 pub mod users;
 pub mod volume;

@@ -50,7 +50,6 @@ use self::full_databases::Attempt;
 pub use self::{
     defragmentation::{Selection, Threshold},
     error::MaintenanceError,
-    full_databases::has_space,
     leadership::LeadershipTransfer,
 };
 use crate::{

@@ -27,5 +27,5 @@ pub mod view;
 
 pub use self::{
     context::MemberContext,
-    status::{Status, is_locked_out, is_ready, whole_seconds},
+    status::{Status, is_locked_out, is_ready},
 };

@@ -23,9 +23,8 @@ pub mod identity;
 pub mod recovery_mark;
 
 use std::{
-    error::Error,
     fs::{self, File},
-    io, iter,
+    io,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -56,12 +55,6 @@ fn reserve_of(volume_size: u64) -> u64 {
 pub fn spare_bytes(volume: &Path) -> u64 {
     let free = Disk::of(volume).map_or(0, |disk| disk.available);
     free.saturating_sub(reserved_bytes(volume))
-}
-
-/// Whether an error has come about because the volume has no space left.
-pub fn is_full(error: &(dyn Error + 'static)) -> bool {
-    let mut causes = iter::successors(Some(error), |&error| error.source());
-    causes.any(|cause| cause.downcast_ref().is_some_and(files::is_out_of_space))
 }
 
 /// Why an operation on the volume failed.

@@ -13,7 +13,7 @@
 //! On a disk of 100 GiB, a store stops at 16 GiB of free space, and temporary files at 11 GiB. If other data has left
 //! only 8 GiB, both go on until 6 GiB are left.
 
-use std::{fs::File, io, path::Path, sync::OnceLock};
+use std::{error::Error, fs::File, io, iter, path::Path, sync::OnceLock};
 
 use nix::sys::statvfs::{Statvfs, fstatvfs, statvfs};
 
@@ -159,6 +159,18 @@ impl Reserve {
         );
         Err(io::Error::new(io::ErrorKind::StorageFull, cause))
     }
+}
+
+/// Whether a write failed because the volume, or what may be used of it, is full.
+pub fn is_out_of_space(error: &io::Error) -> bool {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    matches!(error.kind(), StorageFull | QuotaExceeded)
+}
+
+/// Whether an error has come about because a disk has no space left.
+pub fn ran_out_of_space(error: &(dyn Error + 'static)) -> bool {
+    let mut causes = iter::successors(Some(error), |&error| error.source());
+    causes.any(|cause| cause.downcast_ref().is_some_and(is_out_of_space))
 }
 
 #[cfg(test)]

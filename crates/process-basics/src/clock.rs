@@ -15,6 +15,11 @@ pub fn now() -> Timestamp {
     }
 }
 
+/// Cuts off fractions of a second, which names of snapshots, manifests and Kubernetes objects don't have.
+pub fn whole_seconds(time: Timestamp) -> Timestamp {
+    Timestamp::from_second(time.as_second()).unwrap_or(time)
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -11,6 +11,7 @@ use prometheus_client::{
     registry::Metric,
 };
 
+pub mod families;
 pub mod recent;
 pub mod reference;
 

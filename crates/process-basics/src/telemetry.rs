@@ -65,7 +65,7 @@ impl<'writer> FormatFields<'writer> for TextFields {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> std::fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        writer.write_str(&terminal::escape_line(&text))
+        writer.write_str(&plain_text::escape_line(&text))
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use plain_text::counted;
 use serde::Serialize;
-use terminal::counted;
 
 pub const INCOMPLETE: &str = "not all objects can be restored, so nothing was written: remove the causes above, or \
      add --partial to restore the others";

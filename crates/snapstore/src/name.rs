@@ -9,6 +9,7 @@ use etcd_storage::{
     compression::Compression,
 };
 use jiff::{SignedDuration, Timestamp};
+use process_basics::clock::whole_seconds;
 
 /// The name of one snapshot.
 ///
@@ -92,11 +93,6 @@ impl SnapshotName {
 pub fn next_time(before: Timestamp) -> Timestamp {
     let next = before.checked_add(SignedDuration::from_secs(1)).ok();
     whole_seconds(next.map_or_else(Timestamp::now, |next| next.max(Timestamp::now())))
-}
-
-/// Names have no fractions of a second.
-fn whole_seconds(time: Timestamp) -> Timestamp {
-    Timestamp::from_second(time.as_second()).unwrap_or(time)
 }
 
 impl fmt::Display for SnapshotName {

@@ -30,7 +30,7 @@ fn access(changes: &[(&str, Value)]) -> BackupAccess {
             .map(|(name, text)| (name.clone(), text.as_str().unwrap().into()))
             .collect()
     });
-    BackupAccess::primary(&spec, Some(&secrets)).unwrap()
+    spec.access(Some(&secrets)).unwrap()
 }
 
 #[test]

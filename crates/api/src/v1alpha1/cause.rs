@@ -1,10 +1,11 @@
 //! What programs need to know about a cause, beside its reason. Messages are for people, and may change at any time.
 
+use backup_basics::tolerant::null_as_default;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::{open_enum::open_enum, tolerant::null_as_default};
+use crate::open_enum::open_enum;
 
 open_enum! {
     /// A cause that the reason doesn't identify: it occurs with several reasons, or shares a reason with other causes.

@@ -1,5 +1,6 @@
 //! Conditions, as in `metav1.Condition`, with the extra update time that older objects carry.
 
+use backup_basics::tolerant::null_as_default;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use reason_codes::Reason;
@@ -9,7 +10,7 @@ use serde_json::json;
 use serde_with::skip_serializing_none;
 
 use super::Cause;
-use crate::{conditions::ready, open_enum::open_enum, tolerant::null_as_default};
+use crate::{conditions::ready, open_enum::open_enum};
 
 open_enum! {
     /// Whether a condition holds.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::api::core::v1::{LocalObjectReference, ResourceRequirements, Toleration};
 use kube::{CustomResource, KubeSchema, core::Rule};
 use schemars::JsonSchema;
@@ -13,7 +14,6 @@ use crate::{
     duration::GoDuration,
     open_enum::open_enum,
     schema::{annotations, embedded, labels, object_name, resources},
-    tolerant::null_as_default,
 };
 
 /// Both stores of a copy are there.

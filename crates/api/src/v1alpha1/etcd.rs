@@ -64,10 +64,11 @@ pub use tls::{
     UnusedSecretReference,
 };
 
+use backup_basics::tolerant::null_as_default;
+
 use crate::{
     open_enum::open_enum,
     schema::{annotations, embedded, labels, object_name, pull_secrets, quantity, storage_class, volumes},
-    tolerant::null_as_default,
 };
 
 /// How long a new [`PodAddress`] is used in place of the pod's name, because DNS may not have it yet. `CoreDNS` keeps

@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 pub use state::*;
 
+use backup_basics::tolerant::{is_default, null_as_default};
+
 use super::{ChainIdentity, Condition, SnapshotInfo, SnapshotType, condition::conditions};
-use crate::tolerant::{is_default, null_as_default};
 
 /// An EtcdMember has no wanted state.
 #[derive(Clone, CustomResource, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]

@@ -1,13 +1,13 @@
 //! What the controller of an object last did, and its last errors.
 
-use crate::conditions::MEMBER_FAULTS;
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use reason_codes::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, CauseType};
-use crate::{open_enum::open_enum, tolerant::null_as_default};
+use crate::{conditions::MEMBER_FAULTS, open_enum::open_enum};
 
 open_enum! {
     /// What a controller last did to an object.

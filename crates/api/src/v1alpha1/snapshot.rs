@@ -1,11 +1,10 @@
 //! A stored snapshot, as reported in the status of several kinds.
 
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
-
-use crate::tolerant::null_as_default;
 
 /// A snapshot in the object store.
 #[skip_serializing_none]

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 pub use user_input::store_provider::{StoreProvider, UnknownStoreProvider};
 
-use crate::{open_enum::open_enum, schema::object_name, tolerant::null_as_default};
+use backup_basics::tolerant::null_as_default;
+
+use crate::{open_enum::open_enum, schema::object_name};
 
 /// A Secret, by name.
 #[skip_serializing_none]

@@ -5,6 +5,7 @@ mod restore_keys;
 mod result;
 mod rewind;
 
+use backup_basics::tolerant::{is_default, null_as_default};
 pub use config::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
@@ -16,10 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use super::{Condition, LastError, LastOperation, condition::conditions};
-use crate::{
-    open_enum::open_enum,
-    tolerant::{is_default, null_as_default},
-};
+use crate::open_enum::open_enum;
 
 /// The operation, and on what.
 #[skip_serializing_none]

@@ -1,12 +1,13 @@
 //! `EtcdUser`: an application's access to an Etcd.
 
+use backup_basics::tolerant::null_as_default;
 use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use super::{Condition, condition::conditions};
-use crate::{open_enum::open_enum, tolerant::null_as_default};
+use crate::open_enum::open_enum;
 
 /// Ends the names of the users and roles of EtcdUsers. It tells them from those that Druid must not touch.
 pub const USER_SUFFIX: &str = ".etcduser";

@@ -2,15 +2,15 @@
 
 use std::io::{self, Write};
 
-use backup_cli::Report;
-use etcd_backup::restore::RestorePoint;
+use etcd_backup::key_restore::Summary;
 use kube_objects::undelete::Accident;
-use restore_preview::{Group, NOT_AS_THEY_WERE, Preview, Request};
+use restore_preview::{NOT_AS_THEY_WERE, Preview};
 use serde::Serialize;
-use steward_proto::v1::{KeyGroup, RestoreKeysResult};
+
+use crate::output::Report;
 pub(super) use terminal::note;
 
-use crate::key_restore::{KeyRestore, Mode, Subject};
+use etcd_backup::key_restore::{KeyRestore, Mode};
 
 /// How many accidents a refusal lists. `objects log --deleted` lists all.
 const MAX_CHOICES: usize = 10;
@@ -39,37 +39,14 @@ pub(super) struct KeysReport {
 }
 
 impl KeysReport {
-    pub(super) fn new(result: &RestoreKeysResult, restore: &KeyRestore) -> Self {
-        let group = |group: &Option<KeyGroup>| {
-            let KeyGroup { count, names } = group.clone().unwrap_or_default();
-            Group { count, names }
-        };
-        let preview = result.preview.clone().unwrap_or_default();
+    pub(super) fn new(summary: Summary, restore: &KeyRestore) -> Self {
         Self {
             is_exact: restore.mode == Mode::Exact,
             is_from_file: restore.site.store().is_none(),
             written: false,
-            cluster_revision: preview.revision,
-            keys: Preview {
-                request: Request {
-                    is_for_objects: matches!(restore.subject, Subject::Objects(_)),
-                    is_undelete: restore.point == RestorePoint::Latest && restore.site.store().is_some(),
-                    is_partial: matches!(&restore.subject, Subject::Objects(objects) if objects.is_partial),
-                },
-                source_revision: preview.source_revision,
-                created: group(&result.created),
-                overwritten: group(&result.overwritten),
-                repaired: group(&result.repaired),
-                deleted: group(&result.deleted),
-                different: group(&result.different),
-                leased: group(&result.leased),
-                changed: group(&result.changed),
-                identical: group(&result.identical),
-                kinds: result.kinds.clone().into_iter().collect(),
-                problems: group(&result.problems),
-                left_out: result.left_out,
-            },
-            warnings: result.warnings.clone(),
+            cluster_revision: summary.consent.revision,
+            keys: summary.keys,
+            warnings: summary.warnings,
             known_warnings: Vec::new(),
             undo: None,
         }
@@ -159,7 +136,7 @@ impl Report for KeysReport {
                 0 => String::new(),
                 count => format!(", and deleted {count}"),
             };
-            let written = terminal::counted(keys.writes(), keys.noun());
+            let written = plain_text::counted(keys.writes(), keys.noun());
             lines.push(format!("wrote {written} from {}{deleted}", keys.origin()));
         } else if keys.changes_nothing() {
             lines.push(keys.nothing_to_write().to_owned());
@@ -176,7 +153,7 @@ pub(super) fn choices(accidents: &[Accident]) -> String {
             "--at rev:{}  before {:.0}, when the deletion of {} began with {}",
             accident.revision_before,
             accident.time,
-            terminal::counted(accident.objects, "object"),
+            plain_text::counted(accident.objects, "object"),
             accident.first_object,
         ));
     }

@@ -62,7 +62,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
             version: VersionView::new(&version),
         })?,
         Format::Table if io::stdout().is_terminal() => {
-            let text = terminal::escape(&String::from_utf8_lossy(&version.value));
+            let text = plain_text::escape(&String::from_utf8_lossy(&version.value));
             out.bytes(format!("{text}\n").as_bytes())?;
         }
         Format::Table => out.bytes(&version.value)?,

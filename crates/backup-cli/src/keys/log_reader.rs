@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use etcd_backup::{
-    keys::{self, LogItem, Note, Query, Span},
+    keys::{self, KeySource, LogItem, Note, Query, SnapshotFile, Span},
     restore::{Backups, ChainError, Refusal, Rules},
 };
 use etcd_storage::{keys::log_of_full, object::RestoreTarget};
@@ -13,7 +13,7 @@ use user_input::time_flags::{self, Point};
 
 use super::{
     printer::{Printer, note, unreadable},
-    source::{SnapshotFile, Source, SourceArgs},
+    source::{SourceArgs, file_target},
 };
 use crate::{error::CliError, exit::Exit, output::Format, progress::ProgressBar};
 
@@ -46,8 +46,8 @@ pub(crate) async fn read(
 ) -> Result<Exit, CliError> {
     let (source, points) = (args.open()?, [span.since.as_ref(), span.until.as_ref()]);
     let [since, until] = points.map(|point| match source {
-        Source::File(_) => SnapshotFile::target(point),
-        Source::Store(_) => bound(point),
+        KeySource::File(_) => file_target(point),
+        KeySource::Store(_) => bound(point),
     });
     let span = Span {
         since: since?,
@@ -57,8 +57,8 @@ pub(crate) async fn read(
         return Err(CliError::Usage("--since is later than --until".to_owned()));
     }
     let (read, sink) = match source {
-        Source::File(file) => (of_file(&file, span, &query, &mut sink).await, sink),
-        Source::Store(store) => {
+        KeySource::File(file) => (of_file(&file, span, &query, &mut sink).await, sink),
+        KeySource::Store(store) => {
             let rules = rules_of_span(args, &store, points).await?;
             let work = move || {
                 (

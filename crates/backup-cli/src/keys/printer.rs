@@ -65,7 +65,7 @@ impl Printer {
 
     /// Escapes the text.
     pub(crate) fn line(&mut self, text: fmt::Arguments<'_>) -> Result<(), CliError> {
-        self.bytes(terminal::escape_line(&text.to_string()).as_bytes())?;
+        self.bytes(plain_text::escape_line(&text.to_string()).as_bytes())?;
         self.bytes(b"\n")
     }
 

@@ -2,7 +2,6 @@
 
 use std::{
     env,
-    fs::File,
     ops::ControlFlow,
     path::{Path, PathBuf},
     sync::Arc,
@@ -10,24 +9,22 @@ use std::{
 };
 
 use etcd_backup::{
-    keys::{self, Keys, Progress, Query, Selection},
-    restore::{Backups, Plan, Purpose, RemoteChain, RestorePoint, Rules},
+    keys::{self, KeySource, Keys, Progress, Query, Selection, SnapshotFile},
+    restore::{Backups, Plan, Purpose, RestorePoint, Rules},
 };
 use etcd_storage::{
     keys::Differences,
-    object::{Chain, RestoreTarget},
+    object::RestoreTarget,
     scratch::{pod_limit, room_in_pod},
 };
 use indicatif::HumanBytes;
 use parking_lot::Mutex;
-use snapstore::SnapshotStore;
 use user_input::time_flags::{self, Point};
 
 use super::printer::note;
 use crate::{
     TimelineArgs,
     error::{CliError, open_database},
-    packing,
     progress::ProgressBar,
     store::StoreArgs,
 };
@@ -71,30 +68,9 @@ pub(crate) struct PointsArgs {
     to: Option<Point>,
 }
 
-/// Where keys are read.
-#[derive(Debug, Clone)]
-pub enum Source {
-    Store(Arc<SnapshotStore>),
-    File(Arc<SnapshotFile>),
-}
-
-impl Source {
-    /// The `file`, or else the store.
-    pub fn open(store: &StoreArgs, file: Option<&Path>) -> Result<Self, CliError> {
-        let Some(path) = file else {
-            return store.open().map(Self::Store);
-        };
-        Ok(Self::File(Arc::new(SnapshotFile {
-            _lock: open_database(path)?,
-            path: path.to_owned(),
-            encryption: store.encryption(),
-        })))
-    }
-}
-
 impl SourceArgs {
-    pub(crate) fn open(&self) -> Result<Source, CliError> {
-        Source::open(&self.store, self.db.as_deref())
+    pub(crate) fn open(&self) -> Result<KeySource, CliError> {
+        open_source(&self.store, self.db.as_deref())
     }
 
     /// The rules of a rewind, except that no cluster is to start on the data.
@@ -138,11 +114,8 @@ impl SourceArgs {
     ) -> Result<(Keys, Vec<String>), CliError> {
         let (query, _bar) = self.query(selection);
         match self.open()? {
-            Source::File(file) => Ok((
-                file.state(&query, SnapshotFile::target(point)?).await?,
-                Vec::new(),
-            )),
-            Source::Store(store) => {
+            KeySource::File(file) => Ok((query.state(file.chain()?, file_target(point)?).await?, Vec::new())),
+            KeySource::Store(store) => {
                 let mut backups = Backups::open(&store, self.rules(point)).await?;
                 let (plan, keys) = keys::at(&mut backups, &query).await?;
                 let caveats = caveats(&backups, point, &plan, keys.revision());
@@ -160,16 +133,16 @@ impl SourceArgs {
         let (query, _bar) = self.query(selection);
         let (from, to) = (Some(&points.from), points.to.as_ref());
         match self.open()? {
-            Source::File(file) => {
-                let (from, to) = (SnapshotFile::target(from)?, SnapshotFile::target(to)?);
+            KeySource::File(file) => {
+                let (from, to) = (file_target(from)?, file_target(to)?);
                 if keys::precedes(from, to) {
                     return Ok((query.differences(file.chain()?, [from, to]).await?, Vec::new()));
                 }
-                let earlier = file.state(&query, from).await?;
-                let later = file.state(&query, to).await?;
+                let earlier = query.state(file.chain()?, from).await?;
+                let later = query.state(file.chain()?, to).await?;
                 Ok((Differences::between(earlier, later), Vec::new()))
             }
-            Source::Store(store) => {
+            KeySource::Store(store) => {
                 let mut earlier = Backups::open(&store, self.rules(from)).await?;
                 let mut later = Backups::open(&store, self.rules(to)).await?;
                 let (plans, differences) = keys::between(&mut earlier, &mut later, &query).await?;
@@ -183,43 +156,6 @@ impl SourceArgs {
     }
 }
 
-#[derive(Debug)]
-pub struct SnapshotFile {
-    path: PathBuf,
-    encryption: snapstore::Encryption,
-    _lock: File,
-}
-
-impl SnapshotFile {
-    pub(crate) fn chain(&self) -> Result<RemoteChain, CliError> {
-        packing::chain_of(&self.path, self.encryption.clone()).map(of_unknown_size)
-    }
-
-    pub async fn state(&self, query: &Query, target: RestoreTarget) -> Result<Keys, CliError> {
-        Ok(query.state(self.chain()?, target).await?)
-    }
-
-    /// A file has no times, and no other snapshots.
-    pub fn target(point: Option<&Point>) -> Result<RestoreTarget, CliError> {
-        match point {
-            None => Ok(RestoreTarget::Latest),
-            Some(Point::Revision(revision)) => Ok(RestoreTarget::Revision(*revision)),
-            Some(point) => Err(CliError::Usage(format!(
-                "with --db, an earlier state can only be selected by its revision: give a revision instead of \
-                 {point}"
-            ))),
-        }
-    }
-}
-
-pub(crate) fn of_unknown_size(objects: Chain) -> RemoteChain {
-    RemoteChain {
-        objects,
-        downloaded: Arc::default(),
-        size: 0,
-    }
-}
-
 /// [`keys::caveats`] for an optional point, which defaults to the newest state.
 pub(crate) fn caveats(backups: &Backups, point: Option<&Point>, plan: &Plan, revision: i64) -> Vec<String> {
     keys::caveats(
@@ -228,4 +164,28 @@ pub(crate) fn caveats(backups: &Backups, point: Option<&Point>, plan: &Plan, rev
         plan,
         revision,
     )
+}
+
+/// The `file`, or else the store.
+pub(crate) fn open_source(store: &StoreArgs, file: Option<&Path>) -> Result<KeySource, CliError> {
+    let Some(path) = file else {
+        return store.open().map(KeySource::Store);
+    };
+    Ok(KeySource::File(Arc::new(SnapshotFile {
+        lock: open_database(path)?,
+        path: path.to_owned(),
+        encryption: store.encryption(),
+    })))
+}
+
+/// A file has no times, and no other snapshots.
+pub(crate) fn file_target(point: Option<&Point>) -> Result<RestoreTarget, CliError> {
+    match point {
+        None => Ok(RestoreTarget::Latest),
+        Some(Point::Revision(revision)) => Ok(RestoreTarget::Revision(*revision)),
+        Some(point) => Err(CliError::Usage(format!(
+            "with --db, an earlier state can only be selected by its revision: give a revision instead of \
+                 {point}"
+        ))),
+    }
 }

@@ -10,7 +10,7 @@ use std::{
 
 use etcd_backup::{
     etcd::{CALL_TIMEOUT, Endpoint, EtcdError, call},
-    keys::{Query, Selection, parse_key, top::Top},
+    keys::{KeySource, Query, Selection, parse_key, top::Top},
     restore::{Backups, Refusal, RemoteChain},
 };
 use etcd_storage::{
@@ -26,7 +26,7 @@ use user_input::time_flags::{self, Point};
 use self::report::TopReport;
 use super::{
     printer::{note, unreadable},
-    source::{SnapshotFile, Source, SourceArgs, caveats, of_unknown_size},
+    source::{SourceArgs, caveats, file_target},
 };
 use crate::{error::CliError, etcd::EtcdArgs, exit::Exit, output::Output};
 
@@ -112,12 +112,12 @@ async fn read(args: &Args) -> Result<Reading, CliError> {
         };
     }
     match args.source.open()? {
-        Source::File(file) => Ok(Reading {
-            usages: usages(&query, file.chain()?, SnapshotFile::target(point)?, i64::MAX).await?,
+        KeySource::File(file) => Ok(Reading {
+            usages: usages(&query, file.chain()?, file_target(point)?, i64::MAX).await?,
             window: Duration::ZERO,
             caveats: Vec::new(),
         }),
-        Source::Store(store) => {
+        KeySource::Store(store) => {
             let mut backups = Backups::open(&store, args.source.rules(point)).await?;
             let read = backups
                 .run(|plan, chain| usages(&query, chain, plan.target, plan.full.stored.name.last_revision));
@@ -200,7 +200,7 @@ fn of_stream(stream: Box<dyn Read + Send>) -> RemoteChain {
             unread.ok_or_else(|| io::Error::other("a stream can be read only once"))
         }),
     };
-    of_unknown_size(Chain {
+    RemoteChain::of_unknown_size(Chain {
         base,
         deltas: Vec::new(),
     })

@@ -56,7 +56,7 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         }
         let (from, to) = (yaml(from.as_ref())?, yaml(to.as_ref())?);
         let [old, new] =
-            [earlier, later].map(|revision| terminal::escape_line(&format!("{id} at revision {revision}")));
+            [earlier, later].map(|revision| plain_text::escape_line(&format!("{id} at revision {revision}")));
         documents.print(
             &TextDiff::from_lines(&from, &to)
                 .unified_diff()

@@ -85,7 +85,7 @@ impl<'a> Documents<'a> {
     /// A file or a pipe gets the text as it is, because an escape would change a value in YAML.
     pub(super) fn print(&mut self, text: &str) -> Result<(), CliError> {
         if io::stdout().is_terminal() {
-            return self.out.bytes(terminal::escape(text).as_bytes());
+            return self.out.bytes(plain_text::escape(text).as_bytes());
         }
         self.out.bytes(text.as_bytes())
     }

@@ -140,14 +140,14 @@ fn summary(accidents: &[Accident], format: Format) -> String {
     let row = |[time, point, count, first]: [&str; 4]| {
         format!(
             "{time:24}  {point:>14}  {count:>7}  {}\n",
-            terminal::escape_line(first)
+            plain_text::escape_line(first)
         )
     };
     let line = |accident: &Accident| match format {
         Format::Json => {
             let mut json = serde_json::json!(accident);
             json["type"] = "accident".into();
-            terminal::escape(&format!("{json}\n"))
+            plain_text::escape(&format!("{json}\n"))
         }
         Format::Table => row([
             &format!("{:.3}", accident.time),
@@ -240,7 +240,7 @@ impl Lines {
 
 /// The widths are fixed, because lines are printed before later ones are read.
 fn columns([verb, kind, namespace, name, managers]: [&str; 5]) -> String {
-    terminal::escape_line(&format!(
+    plain_text::escape_line(&format!(
         "{verb:9}  {kind:21}  {namespace:15}  {name:28}  {managers}"
     ))
 }

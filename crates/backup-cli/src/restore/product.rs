@@ -11,6 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use etcd_backup::snapshot::file;
 use etcd_storage::{
     WAL_SEGMENT,
     assemble::History,
@@ -26,7 +27,7 @@ use snapstore::Encryption;
 use tempfile::{TempDir, TempPath};
 
 use super::wal_dir;
-use crate::{error::CliError, interrupt::Interrupt, packing};
+use crate::{error::CliError, interrupt::Interrupt};
 
 const DATABASE: &str = "member/snap/db";
 
@@ -150,7 +151,7 @@ impl Workspace {
             }
         };
         for other in all.iter().filter(|folders| folders.member != options.member) {
-            let chain = packing::chain_of(&database, Encryption::Off)?;
+            let chain = file::chain_of(&database, Encryption::Off)?;
             let copy = copy_options(options, &other.member, other.data.content());
             restore(&chain, &copy, &mut |_| interrupt.control_flow())?;
         }

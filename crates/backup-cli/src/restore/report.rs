@@ -250,7 +250,7 @@ impl Report for RestoreReport {
         self.made.write_cluster(out)?;
         self.made.write_log(out)?;
         let base = self.snapshots.first().map_or("", String::as_str);
-        let deltas = terminal::counted(self.snapshots.len() - 1, "delta snapshot");
+        let deltas = plain_text::counted(self.snapshots.len() - 1, "delta snapshot");
         let reach = self
             .covered_until
             .map_or_default(|time| format!(", with the writes up to {time:.0}"));

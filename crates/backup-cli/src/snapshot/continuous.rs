@@ -1,14 +1,14 @@
 //! `snapshot` without `--once`: backs a running etcd up until it is stopped.
 
-use std::{net::SocketAddr, path::Path, process::ExitCode, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
-use api::{
-    port,
-    schedule::{CronSchedule, Schedule},
-    v1alpha1::{BackupSpec, EtcdMemberStatus},
+use etcd_backup::{
+    continuous::{
+        BackupDependencies, BackupHandle, BackupMetrics, BackupOwner, BackupSettings, Cluster, SnapshotMarks,
+    },
+    etcd::{CALL_TIMEOUT, call, endpoints::Endpoints, session::Session, target::Target},
 };
-use backup_cli::{CliError, Exit, RetentionArgs, SnapshotArgs};
-use etcd_launcher::files::is_out_of_space;
+use file_system::space::is_out_of_space;
 use process_basics::{
     error_chain,
     health::{self, Readiness, ServerConfig},
@@ -20,26 +20,27 @@ use snapstore::{ErrorKind, SnapshotKind, SnapshotName, SnapshotStore, retention:
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-use user_input::time_flags;
+use user_input::{schedule::Schedule, time_flags};
 
-use super::{failed, reach, scratch::Scratch};
+use super::scratch::Scratch;
 use crate::{
-    backup::{BackupDependencies, BackupOwner, BackupSettings},
-    backup_handle::{BackupHandle, SnapshotMarks},
-    etcd::{CALL_TIMEOUT, call, endpoints::Endpoints, session::Session, target::Target},
-    member::Status,
-    metrics::Metrics,
+    error::{CliError, failed},
+    exit::Exit,
+    retention::RetentionArgs,
 };
 
 /// How long a steward that is told to stop tries to store the last writes. The kubelet waits 30 s by default.
 const LAST_DELTA_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Registers all metrics of the program, and returns those of the backups.
+pub type RegisterMetrics = fn(&Registry) -> BackupMetrics;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 #[command(mut_arg("once", |once| once.conflicts_with_all(["Continuous", "RetentionArgs"])))]
 pub struct Args {
     #[command(flatten)]
-    snapshot: SnapshotArgs,
+    pub(crate) snapshot: super::Args,
     #[command(flatten, next_help_heading = "Without --once")]
     continuous: Continuous,
     #[command(flatten)]
@@ -55,7 +56,7 @@ pub struct Args {
 #[derive(Debug, clap::Args)]
 struct Continuous {
     /// Cron schedule of the full snapshots. Default: every hour.
-    #[arg(long, value_name = "SCHEDULE", value_parser = |text: &str| CronSchedule::new(text).parse())]
+    #[arg(long, value_name = "SCHEDULE")]
     full_snapshot_schedule: Option<Schedule>,
     /// How often new writes are stored. Default: 20s.
     #[arg(long, value_name = "DURATION", value_parser = time_flags::seconds::<u64, 1>)]
@@ -67,19 +68,11 @@ struct Continuous {
     #[arg(long, value_name = "SNAPSHOT")]
     accept_fewer_keys: Option<SnapshotName>,
     /// Address for health checks and metrics, in plain HTTP.
-    #[arg(long, value_name = "ADDRESS", default_value_t = SocketAddr::from(([127, 0, 0, 1], port::STEWARD_HEALTH)))]
+    #[arg(long, value_name = "ADDRESS", default_value_t = SocketAddr::from(([127, 0, 0, 1], 8081)))]
     listen_health: SocketAddr,
 }
 
-pub async fn run(args: Args) -> ExitCode {
-    if args.snapshot.once {
-        return backup_cli::run(backup_cli::Command::Snapshot(Box::new(args.snapshot))).await;
-    }
-    let format = args.snapshot.common.output.format;
-    backup_cli::exit_code(Box::pin(back_up(args)).await, format)
-}
-
-async fn back_up(args: Args) -> Result<Exit, CliError> {
+pub(crate) async fn run(args: Args, metrics: RegisterMetrics) -> Result<Exit, CliError> {
     let logs = TelemetryConfig {
         log_format: LogFormat::try_from(args.log_format.clone())
             .map_err(|error| CliError::Usage(format!("--log-format: {error}")))?,
@@ -103,11 +96,9 @@ async fn back_up(args: Args) -> Result<Exit, CliError> {
     let (owner, backups) = BackupOwner::new(BackupDependencies {
         store,
         secondary: None,
-        settings: settings(&args, scratch.as_ref().map_or(temp, Scratch::path))?,
-        etcd: Target::Endpoints(endpoints),
-        status: Status::new(EtcdMemberStatus::default()),
-        kubernetes: None,
-        metrics: Metrics::new(&registry),
+        settings: settings(&args, scratch.as_ref().map_or(temp, Scratch::path)),
+        cluster: Cluster::Standalone(endpoints),
+        metrics: metrics(&registry),
     });
     let address = ServerConfig {
         bind_address: args.continuous.listen_health.ip().to_string(),
@@ -127,7 +118,7 @@ async fn back_up(args: Args) -> Result<Exit, CliError> {
 /// Tries all that backups need, so that a mistake ends the command while somebody looks at it. Later faults are retried.
 async fn check(args: &Args) -> Result<(Arc<Endpoints>, Arc<SnapshotStore>), CliError> {
     let store = args.snapshot.common.store.open()?;
-    let (endpoints, answer) = reach(&args.snapshot.etcd).await?;
+    let (endpoints, answer) = args.snapshot.etcd.reach().await?;
     let url = endpoints.chosen().url.clone();
     // Like a snapshot, the list of users needs the role root.
     let list_users = |mut client: etcd_client::Client| async move {
@@ -160,10 +151,10 @@ async fn check(args: &Args) -> Result<(Arc<Endpoints>, Arc<SnapshotStore>), CliE
 }
 
 /// The settings of an Etcd that names only a store, changed by the flags.
-fn settings(args: &Args, temp: &Path) -> Result<BackupSettings, CliError> {
-    let defaults = BackupSettings::new(&BackupSpec::default(), temp.to_owned()).map_err(failed)?;
+fn settings(args: &Args, temp: &Path) -> BackupSettings {
+    let defaults = BackupSettings::new(temp.to_owned());
     let (flags, retention) = (&args.continuous, args.retention.policy());
-    Ok(BackupSettings {
+    BackupSettings {
         schedule: flags.full_snapshot_schedule.clone().unwrap_or(defaults.schedule),
         delta_period: flags
             .delta_snapshot_period
@@ -179,7 +170,7 @@ fn settings(args: &Args, temp: &Path) -> Result<BackupSettings, CliError> {
             .filter(|_| retention.fulls != KeepFulls::All),
         accepted_loss: flags.accept_fewer_keys.clone(),
         ..defaults
-    })
+    }
 }
 
 async fn store_last_writes(backups: &BackupHandle) {

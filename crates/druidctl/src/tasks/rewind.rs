@@ -3,8 +3,8 @@
 use api::v1alpha1::{RestorePlan, RestorePoint, RewindConfig};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use plain_text::counted;
 use serde_json::json;
-use terminal::counted;
 use user_input::time_flags::{self, Point};
 
 use super::{TaskArgs, TimelineArgs, restore_point};

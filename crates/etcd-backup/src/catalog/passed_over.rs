@@ -46,7 +46,7 @@ impl fmt::Display for PassedOver {
                 write!(
                     f,
                     "ignored objects that aren't named like snapshots: {:.600}",
-                    terminal::escape_line(&keys.join(", "))
+                    plain_text::escape_line(&keys.join(", "))
                 )?;
                 if *count > keys.len() {
                     write!(f, " and {} more", count - keys.len())?;

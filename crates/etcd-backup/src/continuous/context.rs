@@ -1,14 +1,11 @@
 //! The settings, connections and state that the backup tasks share.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use api::{
-    conditions::member as condition,
-    v1alpha1::{ChainIdentity, find_condition},
-};
-use bootstrap_decision::facts::recorded_lineage;
+use backup_basics::{BackupAccess, ChainIdentity};
 use etcd_storage::auth::AuthState;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use reason_codes::Reason;
 use snapstore::{
     ErrorKind, Listing, SnapshotKind, SnapshotStore,
@@ -21,17 +18,18 @@ use tracing::{debug, info};
 
 use super::{
     deduplicator::EventDeduplicator,
+    facts::ClusterFacts,
     findings::{
         claims::PrefixClaims, listings::SharedListing, manifests::SharedManifests,
         plausible_fulls::PlausibleFulls, verified::VerifiedSnapshots,
     },
+    member::{Check, Event, Finding, Member, Report},
+    metrics::BackupMetrics,
     settings::BackupSettings,
 };
 use crate::{
-    backup_handle::{BackupError, BackupHandle, BackupState, SnapshotMarks, SnapshotRequest},
-    etcd::target::Target,
-    member::{Status, kubernetes::Kubernetes},
-    metrics::Metrics,
+    continuous::handle::{BackupError, BackupHandle, BackupState, SnapshotMarks, SnapshotRequest},
+    etcd::{endpoints::Endpoints, target::Target},
 };
 
 /// A second store that gets a copy of all backups.
@@ -42,18 +40,22 @@ pub struct SecondaryStore {
     pub interval: Duration,
 }
 
-/// What the rest of the steward provides to the backup owner.
+/// The cluster that is backed up.
+#[derive(Debug, Clone)]
+pub enum Cluster {
+    /// Druid runs the cluster, and this steward looks after one of its members.
+    Managed(Arc<dyn Member>),
+    Standalone(Arc<Endpoints>),
+}
+
+/// What a program provides to the backup owner.
 #[derive(Debug, Clone)]
 pub struct BackupDependencies {
     pub store: Arc<SnapshotStore>,
     pub secondary: Option<SecondaryStore>,
     pub settings: BackupSettings,
-    pub etcd: Target,
-    /// Status of this member. Without a member, the backups keep their own facts in it.
-    pub status: Status,
-    /// Publishes Events. `None` for a steward that runs alone.
-    pub kubernetes: Option<Kubernetes>,
-    pub metrics: Metrics,
+    pub cluster: Cluster,
+    pub metrics: BackupMetrics,
 }
 
 /// The context of all backup tasks. It outlives a change of the leader, and clones share its state and caches.
@@ -62,10 +64,9 @@ pub(super) struct BackupContext {
     pub(super) store: Arc<SnapshotStore>,
     pub(super) secondary: Option<SecondaryStore>,
     pub(super) settings: BackupSettings,
+    pub(super) cluster: Cluster,
     pub(super) etcd: Target,
-    pub(super) status: Status,
-    pub(super) kubernetes: Option<Kubernetes>,
-    pub(super) metrics: Metrics,
+    pub(super) metrics: BackupMetrics,
     pub(super) verified: VerifiedSnapshots,
     pub(super) claims: PrefixClaims,
     pub(super) listing: SharedListing,
@@ -77,6 +78,8 @@ pub(super) struct BackupContext {
     pub(super) room_needed: Arc<Notify>,
     /// Tells the watch of the prefix that the store has a full snapshot that the owner doesn't know.
     pub(super) listing_due: Arc<Notify>,
+    /// The last finding of each check since this steward was elected.
+    checks: Arc<Mutex<BTreeMap<Check, Finding>>>,
     state: Arc<watch::Sender<BackupState>>,
     requests: Arc<watch::Sender<Option<mpsc::Sender<SnapshotRequest>>>>,
 }
@@ -87,9 +90,11 @@ impl BackupContext {
             store: dependencies.store,
             secondary: dependencies.secondary,
             settings: dependencies.settings,
-            etcd: dependencies.etcd,
-            status: dependencies.status,
-            kubernetes: dependencies.kubernetes,
+            etcd: match &dependencies.cluster {
+                Cluster::Managed(member) => member.etcd(),
+                Cluster::Standalone(endpoints) => Target::Endpoints(Arc::clone(endpoints)),
+            },
+            cluster: dependencies.cluster,
             metrics: dependencies.metrics,
             verified: VerifiedSnapshots::default(),
             claims: PrefixClaims::default(),
@@ -99,6 +104,7 @@ impl BackupContext {
             reported: EventDeduplicator::default(),
             room_needed: Arc::default(),
             listing_due: Arc::default(),
+            checks: Arc::default(),
             state: Arc::default(),
             requests: Arc::default(),
         }
@@ -111,6 +117,75 @@ impl BackupContext {
             requests: self.requests.subscribe(),
             listing_due: Arc::clone(&self.listing_due),
         }
+    }
+
+    /// `None` for a cluster that Druid doesn't run.
+    pub(super) fn member(&self) -> Option<&dyn Member> {
+        match &self.cluster {
+            Cluster::Managed(member) => Some(member.as_ref()),
+            Cluster::Standalone(_) => None,
+        }
+    }
+
+    pub(super) fn facts(&self) -> ClusterFacts {
+        self.member()
+            .map_or_else(|| self.state.borrow().found.clone(), Member::cluster)
+    }
+
+    /// See [`Member::access`].
+    pub(super) fn access(&self) -> Option<BackupAccess> {
+        self.member()?.access()
+    }
+
+    pub(super) fn tell_member(&self, report: Report<'_>) {
+        if let Some(member) = self.member() {
+            member.report(report);
+        }
+    }
+
+    pub(super) async fn normal_event(&self, action: &'static str, reason: Reason, note: &str) {
+        self.publish(false, action, reason, note).await;
+    }
+
+    pub(super) async fn warning_event(&self, action: &'static str, reason: Reason, note: &str) {
+        self.publish(true, action, reason, note).await;
+    }
+
+    pub(super) async fn publish(&self, is_warning: bool, action: &'static str, reason: Reason, note: &str) {
+        if let Some(member) = self.member() {
+            member
+                .publish(Event {
+                    is_warning,
+                    action,
+                    reason,
+                    note,
+                })
+                .await;
+        }
+    }
+
+    /// Reports the result of a check, and returns the previous one.
+    pub(super) fn set_finding(
+        &self,
+        check: Check,
+        passed: Option<bool>,
+        reason: Reason,
+        message: &str,
+    ) -> Option<Finding> {
+        let finding = Finding {
+            passed,
+            reason,
+            message: message.to_owned(),
+        };
+        self.tell_member(Report::Checked(check, &finding));
+        self.checks.lock().insert(check, finding)
+    }
+
+    /// Forgets what only the backup owner knows, which would go stale while another steward is elected.
+    pub(super) fn stand_by(&self) {
+        self.metrics.reset();
+        self.checks.lock().clear();
+        self.tell_member(Report::StandingBy);
     }
 
     pub(super) fn state(&self) -> BackupState {
@@ -173,24 +248,29 @@ impl BackupContext {
     pub(super) fn metadata(&self) -> SnapshotMetadata {
         let auth_state = self.auth_state();
         let final_requested_at = self.state.borrow().final_requested_at;
-        self.status.read(|status| SnapshotMetadata {
+        let facts = self.facts();
+        let plausible = self
+            .checks
+            .lock()
+            .get(&Check::Plausible)
+            .map(|finding| finding.reason);
+        SnapshotMetadata {
             auth_state,
             final_requested_at,
-            cluster_id: status.cluster_id.clone(),
-            lineage: recorded_lineage(status),
-            etcd_version: status.etcd_version.clone(),
-            config_hash: status.observed_config_hash.clone(),
+            owner_since: facts
+                .id
+                .as_ref()
+                .and_then(|cluster| Some(self.claims.record(cluster)?.since)),
+            cluster_id: facts.id,
+            lineage: facts.lineage,
+            etcd_version: facts.etcd_version,
+            config_hash: facts.config_hash,
             auth: Some(self.etcd.authenticates()),
             etcd_uid: self.settings.etcd_uid.clone(),
             etcd: self.settings.etcd.clone(),
-            owner_since: status
-                .cluster_id
-                .as_ref()
-                .and_then(|cluster| Some(self.claims.record(cluster)?.since)),
-            keys_collapsed: find_condition(&status.conditions, condition::BACKUP_PLAUSIBLE)
-                .is_some_and(|plausible| plausible.reason == Reason::KeysCollapsed),
+            keys_collapsed: plausible == Some(Reason::KeysCollapsed),
             ..SnapshotMetadata::default()
-        })
+        }
     }
 
     /// Like [`Self::metadata`], with what only the manifest of a full snapshot says about its timeline.
@@ -208,19 +288,19 @@ impl BackupContext {
 
     /// Where the newest chain is, and which keys it needs.
     pub(super) fn chain_identity(&self) -> Option<ChainIdentity> {
-        self.status.read(|status| status.snapshots.chain.clone())
+        self.state.borrow().identity.clone()
     }
 
-    /// The ID of this member's cluster. `None` until etcd has answered.
+    /// The ID of the cluster. `None` until etcd has answered.
     pub(super) fn cluster_id(&self) -> Option<String> {
-        self.status.read(|status| status.cluster_id.clone())
+        self.facts().id
     }
 
     /// The timeline of this cluster's next snapshot. `None` until the store's other timelines were read.
     pub(super) fn timeline(&self) -> Option<Timeline> {
         Some(Timeline {
             until: Timestamp::now(),
-            lineage: self.status.read(recorded_lineage),
+            lineage: self.facts().lineage,
             etcd_uid: self.settings.etcd_uid.clone(),
             etcd: self.settings.etcd.clone(),
             ..Timeline::of_record(self.claims.record(&self.cluster_id()?)?)

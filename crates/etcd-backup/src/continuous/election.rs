@@ -2,28 +2,27 @@
 
 use std::sync::Arc;
 
-use api::v1alpha1::{EtcdMemberStatus, MemberRole};
 use tracing::info;
 
-use super::{context::BackupContext, turns::Turns};
-use crate::{
-    backup_handle::BackupError,
-    etcd::target::Target,
-    member::{Status, is_locked_out},
+use super::{
+    context::{BackupContext, Cluster},
+    member::Member,
+    turns::Turns,
 };
+use crate::continuous::handle::BackupError;
 
 pub(super) enum Election {
     /// The steward beside the leader is the owner.
-    Leadership(Status),
+    Leadership(Arc<dyn Member>),
     /// Druid doesn't run the cluster.
     Turns(Box<Turns>),
 }
 
 impl Election {
     pub(super) fn new(context: &BackupContext) -> Self {
-        match &context.etcd {
-            Target::Member(_) => Self::Leadership(context.status.clone()),
-            Target::Endpoints(endpoints) => {
+        match &context.cluster {
+            Cluster::Managed(member) => Self::Leadership(Arc::clone(member)),
+            Cluster::Standalone(endpoints) => {
                 Self::Turns(Box::new(Turns::new(context.clone(), Arc::clone(endpoints))))
             }
         }
@@ -31,14 +30,14 @@ impl Election {
 
     pub(super) fn is_won(&self) -> bool {
         match self {
-            Self::Leadership(status) => status.read(is_leader),
+            Self::Leadership(member) => member.leads(),
             Self::Turns(turns) => turns.has_turn(),
         }
     }
 
     pub(super) async fn win(&mut self) {
         match self {
-            Self::Leadership(status) => wait_until(status, is_leader).await,
+            Self::Leadership(member) => member.until_leads(true).await,
             Self::Turns(turns) => turns.win().await,
         }
     }
@@ -46,8 +45,8 @@ impl Election {
     /// Returns when the backup tasks have to stop.
     pub(super) async fn lose(&self) {
         match self {
-            Self::Leadership(status) => {
-                wait_until(status, |status| !is_leader(status)).await;
+            Self::Leadership(member) => {
+                member.until_leads(false).await;
                 info!("this member is no longer the leader, and so no longer the backup owner");
             }
             Self::Turns(turns) => turns.lose().await,
@@ -60,15 +59,4 @@ impl Election {
             turns.note(error);
         }
     }
-}
-
-async fn wait_until(status: &Status, is_met: fn(&EtcdMemberStatus) -> bool) {
-    // `status` holds the sender, so this can't fail.
-    let _ = status.subscribe().wait_for(is_met).await;
-}
-
-/// A steward whose login etcd refuses doesn't count as the leader, so that backups resume without a backoff when the lock-out
-/// ends.
-fn is_leader(status: &EtcdMemberStatus) -> bool {
-    status.role == Some(MemberRole::Leader) && !is_locked_out(status)
 }

@@ -26,7 +26,7 @@ use std::sync::{
 use etcd_storage::validate::StoredDatabase;
 
 use crate::{
-    backup_handle::BackupError,
+    continuous::handle::BackupError,
     etcd::{answer::Answer, session::Session, target::Target},
 };
 

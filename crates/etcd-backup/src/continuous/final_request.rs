@@ -6,13 +6,14 @@
 //! docs/design/0047-final-snapshot-requests.md.
 
 use jiff::Timestamp;
+use process_basics::clock::whole_seconds;
 use snapstore::{
     Listing,
     ending::{Ending, GRACE_PERIOD},
 };
 
 use super::context::BackupContext;
-use crate::{backup_handle::BackupError, member::whole_seconds};
+use crate::continuous::handle::BackupError;
 
 /// The current time, in the whole seconds that manifests have.
 pub(super) fn now() -> Timestamp {

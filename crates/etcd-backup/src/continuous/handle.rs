@@ -1,4 +1,4 @@
-//! The interface of the backups for the rest of the steward: their state, and requests for snapshots.
+//! The interface of the backups for the rest of a program: their state, and requests for snapshots.
 
 mod error;
 mod failures;
@@ -14,7 +14,7 @@ use tokio::{
 
 pub use self::{
     error::BackupError,
-    failures::{BackupFailure, BackupFailures},
+    failures::BackupFailure,
     state::{BackupState, NewestChain},
 };
 
@@ -57,7 +57,7 @@ impl SnapshotMarks {
 
 /// A request to the backup owner.
 #[derive(Debug)]
-pub struct SnapshotRequest {
+pub(crate) struct SnapshotRequest {
     pub kind: SnapshotKind,
     pub marks: SnapshotMarks,
     /// The span of the caller, whose trace a full snapshot continues.

@@ -1,18 +1,17 @@
-//! Reports whether backups work. The backup state, the member's conditions and the metrics are updated at each failure.
+//! Reports whether backups work. The backup state, the member's status and the metrics are updated at each failure.
 //! The log and Events get each reason only once, so that retries don't flood them.
 
-use api::{
-    conditions::member as condition,
-    v1alpha1::{ConditionStatus, SnapshotType},
-};
 use process_basics::{HasReason as _, error_chain};
 use reason_codes::Reason;
 use snapstore::SnapshotKind;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::context::BackupContext;
-use crate::backup_handle::{BackupError, BackupFailure};
+use super::{
+    context::BackupContext,
+    member::{Check, Report},
+};
+use crate::continuous::handle::{BackupError, BackupFailure};
 
 impl BackupContext {
     /// Reports a failure that affects all snapshots.
@@ -41,15 +40,10 @@ impl BackupContext {
         self.metrics.snapshot_failed(reason);
         if self.reported.is_new_failure(reason) {
             warn!(reason = reason.as_str(), message, "backups are failing, retrying");
-            match &self.kubernetes {
-                // Each restart of etcd ends the watch, so this is no warning. The custodian warns if the restart wasn't
-                // announced, or if the failure lasts.
-                Some(kubernetes) if reason == Reason::EtcdUnreachable => {
-                    kubernetes.normal_event("Backup", reason, &message).await;
-                }
-                Some(kubernetes) => kubernetes.warning_event("Backup", reason, &message).await,
-                None => {}
-            }
+            // Each restart of etcd ends the watch, so that is no warning. The custodian warns if the restart wasn't
+            // announced, or if the failure lasts.
+            self.publish(reason != Reason::EtcdUnreachable, "Backup", reason, &message)
+                .await;
         }
     }
 
@@ -73,15 +67,13 @@ impl BackupContext {
     }
 
     /// Reports a problem that doesn't stop the backups, in the log and by an Event. The reason isn't reported again
-    /// until the condition `BackupReady` is next set to true.
+    /// until [`Check::Stored`] next passes.
     pub(super) async fn report_warning(&self, reason: Reason, note: &str) {
         if !self.reported.is_new_failure(reason) {
             return;
         }
         warn!(reason = reason.as_str(), note, "backups continue");
-        if let Some(kubernetes) = &self.kubernetes {
-            kubernetes.warning_event("Backup", reason, note).await;
-        }
+        self.warning_event("Backup", reason, note).await;
     }
 
     /// Like [`Self::report_warning`], but with a normal Event, for an expected effect of a procedure such as a rewind.
@@ -90,9 +82,7 @@ impl BackupContext {
             return;
         }
         info!(reason = reason.as_str(), note, "backups continue");
-        if let Some(kubernetes) = &self.kubernetes {
-            kubernetes.normal_event("Backup", reason, note).await;
-        }
+        self.normal_event("Backup", reason, note).await;
     }
 
     /// Reports that a snapshot of this kind was stored, or that none had to be. A failure of the other kind
@@ -110,36 +100,30 @@ impl BackupContext {
             .set_full_failing(state.newest_failure_of(SnapshotKind::Full).is_some());
         let failing =
             match [SnapshotKind::Full, SnapshotKind::Delta].map(|kind| state.newest_failure_of(kind)) {
-                [Some(_), None] => Some(SnapshotType::Full),
-                [None, Some(_)] => Some(SnapshotType::Delta),
+                [Some(_), None] => Some(SnapshotKind::Full),
+                [None, Some(_)] => Some(SnapshotKind::Delta),
                 _ => None,
             };
-        self.status
-            .update(|status| status.snapshots.failing_type = failing);
+        self.tell_member(Report::OnlyFailing(failing));
     }
 
-    /// Sets the condition `BackupReady` from the newest remaining failure, or to true if there is none.
+    /// Reports the newest remaining failure, or success if there is none.
     async fn report_remaining(&self) {
         self.report_failing_type();
         if let Some(failure) = self.state().failures.newest() {
-            let (reason, message) = (failure.reason, &failure.message);
-            self.status
-                .set_condition(condition::BACKUP_READY, ConditionStatus::False, reason, message);
+            self.set_finding(Check::Stored, Some(false), failure.reason, &failure.message);
             return;
         }
-        self.status.set_condition(
-            condition::BACKUP_READY,
-            ConditionStatus::True,
+        self.set_finding(
+            Check::Stored,
+            Some(true),
             Reason::BackupSucceeded,
             "the newest snapshots are stored",
         );
         if self.reported.is_recovery() {
             info!("backups work again");
-            if let Some(kubernetes) = &self.kubernetes {
-                kubernetes
-                    .normal_event("Backup", Reason::BackupRecovered, "snapshots are stored again")
-                    .await;
-            }
+            self.normal_event("Backup", Reason::BackupRecovered, "snapshots are stored again")
+                .await;
         }
     }
 }

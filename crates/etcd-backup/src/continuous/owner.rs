@@ -4,8 +4,7 @@
 
 use std::{panic::AssertUnwindSafe, time::Duration};
 
-use api::conditions::member as condition;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use process_basics::{Backoff, HasReason as _, error_chain};
 use tokio::{
     sync::mpsc,
@@ -18,15 +17,13 @@ use super::{
     auth,
     context::{BackupContext, BackupDependencies},
     election::Election,
+    member::Report,
     prefix, retention, secondary, secrets,
     snapshotter::{OfflineSnapshots, Snapshotter},
     store_size,
     verification::{self, key_counts},
 };
-use crate::{
-    backup_handle::{BackupError, BackupHandle},
-    member::MemberContext,
-};
+use crate::continuous::handle::{BackupError, BackupHandle};
 
 const FIRST_RETRY: Duration = Duration::from_secs(2);
 const MAX_RETRY: Duration = Duration::from_mins(2);
@@ -43,24 +40,26 @@ pub struct BackupOwner {
 
 impl BackupOwner {
     /// Returns the owner, which does nothing before [`BackupOwner::run`], and a handle for the rest of the
-    /// steward.
+    /// program.
     pub fn new(dependencies: BackupDependencies) -> (Self, BackupHandle) {
         let context = BackupContext::new(dependencies);
         let handle = context.handle();
         (Self { context }, handle)
     }
 
-    /// Returns the means to take snapshots after the etcd of `member` has stopped.
-    pub fn offline_snapshots(&self, member: MemberContext) -> OfflineSnapshots {
-        OfflineSnapshots::new(self.context.clone(), member)
+    /// Returns the means to take snapshots after etcd has stopped.
+    pub fn offline_snapshots(&self) -> OfflineSnapshots {
+        OfflineSnapshots::new(self.context.clone())
     }
 
     /// Takes backups whenever this steward is elected, until `shutdown`.
-    pub async fn run(self, shutdown: CancellationToken) {
-        shutdown
-            .run_until_cancelled(Box::pin(self.follow_elections()))
-            .await;
-        self.resign();
+    pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            shutdown
+                .run_until_cancelled(Box::pin(self.follow_elections()))
+                .await;
+            self.resign();
+        })
     }
 
     async fn follow_elections(&self) {
@@ -68,7 +67,7 @@ impl BackupOwner {
         let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
         loop {
             if !election.is_won() {
-                self.forget_state();
+                self.context.stand_by();
                 backoff.reset();
             }
             election.win().await;
@@ -96,17 +95,6 @@ impl BackupOwner {
         }
     }
 
-    /// Removes the metrics and conditions that only the leader's steward reports, which would go stale on a follower.
-    fn forget_state(&self) {
-        self.context.metrics.reset_backups();
-        self.context.status.update(|status| {
-            let is_of_leader = |type_: &str| condition::OF_LEADER.contains(&type_);
-            status
-                .conditions
-                .retain(|condition| !is_of_leader(&condition.type_));
-        });
-    }
-
     /// Runs all backup tasks until one of them fails. Dropping the future cancels them.
     async fn own_backups(&self) -> BackupError {
         let context = &self.context;
@@ -118,7 +106,7 @@ impl BackupOwner {
         };
         context.update_state(|state| state.is_owner = true);
         context.metrics.set_owner(true);
-        context.status.update(|status| status.backup_owner = Some(true));
+        context.tell_member(Report::Owner(true));
         context.accept_requests(Some(sender));
         let fence = snapshotter.fence().clone();
         // The futures are boxed, because together they are too large for the stack of a thread.
@@ -142,9 +130,7 @@ impl BackupOwner {
         self.context.accept_requests(None);
         self.context.update_state(|state| state.is_owner = false);
         self.context.metrics.set_owner(false);
-        self.context
-            .status
-            .update(|status| status.backup_owner = Some(false));
+        self.context.tell_member(Report::Owner(false));
     }
 }
 

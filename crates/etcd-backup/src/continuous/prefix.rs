@@ -4,8 +4,6 @@
 
 pub(super) mod watch;
 
-use api::v1alpha1::{Restoration, RestorationType};
-use bootstrap_decision::facts::recorded_lineage;
 use jiff::Timestamp;
 use snapstore::{
     Listing, SnapshotKind, StoredSnapshot,
@@ -15,10 +13,11 @@ use snapstore::{
 use super::{
     chain::continuity::{last_event_happened, usable},
     context::BackupContext,
+    facts::ClusterFacts,
     final_request,
     findings::precedence::{ClusterBackups, is_recent, must_yield_to},
 };
-use crate::backup_handle::BackupError;
+use crate::continuous::handle::BackupError;
 
 /// The words that messages use for the cluster of unattributed snapshots.
 pub(super) const UNATTRIBUTED_CLUSTER: &str = "an unidentified etcd cluster";
@@ -141,7 +140,7 @@ impl PrefixClusters {
     /// returned whole, because Druid may have restored the cluster from it. Of a cluster that Druid doesn't run, only the snapshots
     /// of its [timeline](super::chain::generations) count.
     pub(super) fn own_snapshots(&self, context: &BackupContext, mut listing: Listing) -> Listing {
-        if context.etcd.member().is_none() {
+        if context.member().is_none() {
             return context.manifests.only_of(listing, &self.timeline);
         }
         if self.own.is_none() {
@@ -157,19 +156,17 @@ impl PrefixClusters {
 
 /// What this steward knows about its timeline, apart from the other timelines in the store.
 fn draft_record(context: &BackupContext, id: &str) -> Record {
-    let (lineage, restoration) = context.status.read(|status| {
-        let restoration = status.restoration_of_cluster();
-        let restoration = restoration.filter(|last| last.type_ == RestorationType::FromSnapshot);
-        (recorded_lineage(status), restoration.cloned())
-    });
-    if context.etcd.member().is_none() {
+    let ClusterFacts {
+        lineage, restoration, ..
+    } = context.facts();
+    if context.member().is_none() {
         return Record {
             id: id.to_owned(),
             lineage,
             ..context.state().origin
         };
     }
-    let is_chosen = |last: &Restoration| last.recovery_uid.is_some() || last.is_from_restore_source();
+
     let restored = restoration
         .as_ref()
         .and_then(|last| last.snapshot.as_ref()?.parse().ok());
@@ -190,10 +187,10 @@ fn draft_record(context: &BackupContext, id: &str) -> Record {
             revision: restoration.as_ref().and_then(|last| last.revision),
             watched_until: None,
         }),
-        chosen: restoration.as_ref().is_some_and(is_chosen),
+        chosen: restoration.as_ref().is_some_and(|last| last.is_chosen),
         // An Etcd never starts empty in place of its backups, and an automatic restore refuses a state that has lost keys.
         keys_compared: true,
-        serving_since: restoration.and_then(|last| last.end_time).map(|time| time.0),
+        serving_since: restoration.and_then(|last| last.ended_at),
         ..Record::default()
     }
 }

@@ -18,7 +18,6 @@
 use std::{collections::HashSet, convert::Infallible, future::pending, time::Duration};
 
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use process_basics::{backoff::jitter, error_chain};
 use snapstore::{
     Error, ManifestIndex, ObjectStore, SnapshotKind, StoredSnapshot,
@@ -30,6 +29,7 @@ use tracing::{debug, info, warn};
 
 use super::{
     context::BackupContext, deduplicator::EventDeduplicator, fence::Fence, fenced_store::FencedStore,
+    member::Report,
 };
 
 /// The first run comes at the latest after this time, because another member may lead before a whole period
@@ -98,9 +98,7 @@ async fn delete_if_due(
     let mut manifests = context.manifests.refreshed(store, &listing).await?;
     let decisions = plan(&listing, &manifests, &rules, is_verified, Timestamp::now());
     let oldest = oldest_full_time(&decisions, &manifests, store.signatures());
-    context
-        .status
-        .update(|status| status.snapshots.oldest_full_time = oldest.map(Time));
+    context.tell_member(Report::OldestFull(oldest));
 
     let due = decisions.iter().filter(|decision| decision.may_be_due());
     let due: HashSet<_> = due.map(|decision| decision.object.key.clone()).collect();
@@ -164,7 +162,7 @@ async fn report_failure(
             first.map(|first| {
                 let message = format!(
                     "{} can't be deleted, starting with {}: {}",
-                    terminal::counted(count, "old backup"),
+                    plain_text::counted(count, "old backup"),
                     first.key,
                     error_chain(&first.error)
                 );
@@ -185,9 +183,7 @@ async fn report_failure(
     };
     if reported.is_new_failure(reason) {
         warn!(reason = reason.as_str(), message, "failed to delete old backups");
-        if let Some(kubernetes) = &context.kubernetes {
-            kubernetes.warning_event("Retention", reason, &message).await;
-        }
+        context.warning_event("Retention", reason, &message).await;
     } else {
         debug!(reason = reason.as_str(), message, "retention still doesn't work");
     }
@@ -200,7 +196,7 @@ mod tests {
     use snapstore::{Body, Provider, SnapshotName, StoreConfig, manifest::Signing};
 
     use super::*;
-    use crate::backup::testing::{local_store, second};
+    use crate::continuous::testing::{local_store, second};
 
     fn keep(stored: &StoredSnapshot) -> Decision<'_> {
         Decision {

@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path};
 
-use etcd_backup::full::SPOOL_PREFIX;
+use crate::full::SPOOL_PREFIX;
 pub use etcd_storage::scratch::pod_limit;
 use etcd_storage::scratch::room_in_pod;
 use tracing::warn;

@@ -18,11 +18,7 @@
 
 use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
-use api::{
-    conditions::member as condition,
-    v1alpha1::{ChainIdentity, ConditionStatus},
-};
-use etcd_backup::verify::{Verdict, verify_snapshot};
+use backup_basics::ChainIdentity;
 use jiff::Timestamp;
 use process_basics::{Backoff, backoff::jitter, error_chain};
 use reason_codes::Reason;
@@ -40,8 +36,10 @@ use super::{
     fence::Fence,
     fenced_store::FencedStore,
     findings::{manifests::SharedManifests, verified::VerifiedSnapshots},
+    member::{Check, Member, Report},
     secrets,
 };
+use crate::verify::{Verdict, verify_snapshot};
 
 const FIRST_RETRY: Duration = Duration::from_secs(10);
 /// The longest that the second store delays a hibernation.
@@ -78,7 +76,7 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
 fn identity_of_copy(context: &BackupContext) -> Option<ChainIdentity> {
     Some(ChainIdentity {
         keys: context.chain_identity()?.keys,
-        ..context.settings.mounts.secondary()?.any_chain()
+        ..context.member()?.secondary_access()?.any_chain()
     })
 }
 
@@ -87,7 +85,7 @@ fn identity_of_copy(context: &BackupContext) -> Option<ChainIdentity> {
 async fn wait_for_key_change(context: &BackupContext, copied: Option<&ChainIdentity>) {
     loop {
         sleep(secrets::CHECK_INTERVAL).await;
-        if let Some(access) = context.settings.mounts.secondary()
+        if let Some(access) = context.member().and_then(Member::secondary_access)
             && copied.is_some_and(|copied| access.opens(copied).is_err())
             && identity_of_copy(context).is_some_and(|next| access.opens(&next).is_ok())
         {
@@ -263,9 +261,7 @@ impl SecondarySync {
         }
         match copied.failed.first() {
             None => {
-                context
-                    .status
-                    .update(|status| status.snapshots.secondary_chain = chain);
+                context.tell_member(Report::Copied(chain));
                 Ok(())
             }
             Some((name, error)) => {
@@ -279,7 +275,7 @@ impl SecondarySync {
     }
 
     async fn report(&self, context: &BackupContext, result: Result<(), SyncFailure>) {
-        let (status, reason, message) = match result {
+        let (has_failed, reason, message) = match result {
             Ok(()) => {
                 let which = if context.store.encryption().is_on() {
                     "all encrypted"
@@ -287,14 +283,11 @@ impl SecondarySync {
                     "all"
                 };
                 let message = format!("the second store contains {which} backups of the first store");
-                (ConditionStatus::True, Reason::BackupSucceeded, message)
+                (false, Reason::BackupSucceeded, message)
             }
-            Err(SyncFailure { reason, message, .. }) => (ConditionStatus::False, reason, message),
+            Err(SyncFailure { reason, message, .. }) => (true, reason, message),
         };
-        let has_failed = status == ConditionStatus::False;
-        context
-            .status
-            .set_condition(condition::SECONDARY_BACKUP_READY, status, reason, &message);
+        context.set_finding(Check::Copied, Some(!has_failed), reason, &message);
         let is_new = if has_failed {
             self.reported.is_new_failure(reason)
         } else {
@@ -309,15 +302,11 @@ impl SecondarySync {
                 message, "copying to the second store fails, trying again"
             );
         }
-        let Some(kubernetes) = &context.kubernetes else {
-            return;
-        };
-        if has_failed {
-            kubernetes.warning_event("CopyBackups", reason, &message).await;
+        let reason = if has_failed {
+            reason
         } else {
-            kubernetes
-                .normal_event("CopyBackups", Reason::SecondaryBackupRecovered, &message)
-                .await;
-        }
+            Reason::SecondaryBackupRecovered
+        };
+        context.publish(has_failed, "CopyBackups", reason, &message).await;
     }
 }

@@ -4,7 +4,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use api::backup_access::BackupAccess;
+use backup_basics::BackupAccess;
 use tokio::time::sleep;
 
 use super::context::BackupContext;
@@ -13,10 +13,9 @@ use super::context::BackupContext;
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(context: &BackupContext) -> Infallible {
-    let mounts = &context.settings.mounts;
-    let mut known = mounts.primary();
+    let mut known = context.access();
     loop {
-        let present = mounts.primary();
+        let present = context.access();
         if present != known {
             if let Some((before, now)) = known.as_ref().zip(present.as_ref()) {
                 verify_again(context, before, now);

@@ -29,7 +29,7 @@ mod offline;
 mod own_chain;
 mod restores;
 mod schedule;
-mod signing_switch;
+
 mod status;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -43,7 +43,9 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
-pub use self::offline::OfflineSnapshots;
+use super::member::Report;
+
+pub use self::offline::{OfflineSnapshots, StoppedEtcd};
 use self::{
     backlog::Backlog,
     collector::Collector,
@@ -60,7 +62,7 @@ use super::{
     upload::{Pace, UploadResult, store_delta, take_full},
 };
 use crate::{
-    backup_handle::{BackupError, Finality, SnapshotRequest},
+    continuous::handle::{BackupError, Finality, SnapshotRequest},
     etcd::EtcdError,
 };
 
@@ -113,9 +115,7 @@ impl Snapshotter {
         );
         if full.is_none() {
             // The oldest full snapshot may be gone with the newest. Retention reports it anew.
-            context
-                .status
-                .update(|status| status.snapshots.oldest_full_time = None);
+            context.tell_member(Report::OldestFull(None));
         }
         // Without a chain there is nothing to continue. A restored cluster has a new ID, and needs a chain of its own.
         let gap = (full.is_none() || stored.is_restored).then_some(current);

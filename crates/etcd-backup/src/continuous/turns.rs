@@ -38,7 +38,7 @@ use super::{
     context::BackupContext,
 };
 use crate::{
-    backup_handle::{BackupError, NewestChain},
+    continuous::handle::{BackupError, NewestChain},
     etcd::{
         Consistency, EtcdError, answer::Answer, endpoints::Endpoints, hex_id, list_members, session::Session,
     },
@@ -142,10 +142,7 @@ impl Turns {
         let chain = Box::pin(generations::enter(context, search)).await?;
         let former = std::mem::replace(&mut self.followed, context.cluster_id());
         if former != self.followed {
-            let covered_until = context
-                .status
-                .read(|status| status.snapshots.covered_until.clone());
-            self.watched = former.zip(covered_until.map(|time| time.0));
+            self.watched = former.zip(context.state().covered_until);
         }
         let list = |mut client| async move { list_members(&mut client, Consistency::Quorum).await };
         let listed = Session::new(&context.etcd).request(list).await?;
@@ -169,10 +166,10 @@ impl Turns {
                 ..known
             }
         };
-        context.update_state(|state| state.origin = origin);
-        context
-            .status
-            .update(|status| status.etcd_version = Some(answer.version));
+        context.update_state(|state| {
+            state.origin = origin;
+            state.found.etcd_version = Some(answer.version);
+        });
         Ok(chain)
     }
 

@@ -22,8 +22,7 @@ mod throttle;
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use api::v1alpha1::ChainIdentity;
-use etcd_backup::full::{self, FullError, SpooledSnapshot};
+use backup_basics::ChainIdentity;
 use etcd_storage::full::FullSummary;
 use jiff::{SignedDuration, Timestamp};
 use process_basics::{Backoff, backoff::catch_up_delay};
@@ -46,8 +45,9 @@ use super::{
     final_request, scratch,
 };
 use crate::{
-    backup_handle::{BackupError, Finality, SnapshotMarks},
+    continuous::handle::{BackupError, Finality, SnapshotMarks},
     etcd::session::Session,
+    full::{self, FullError, SpooledSnapshot},
 };
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
@@ -212,7 +212,7 @@ async fn store_full(
         Ok(throttle::body(path, pace.current_delta.clone()).await?)
     };
     let uploading = Box::pin(upload(context, &fence, full, body));
-    context.settings.mounts.identify(uploading).await
+    identify(context, uploading).await
 }
 
 /// Shows in the state of the backups that etcd is sending a full snapshot, until it is dropped.
@@ -260,7 +260,7 @@ pub(super) async fn store_delta(
     unattributed_fulls: Arc<[SnapshotName]>,
 ) -> UploadResult {
     let (start, last) = (delta.start, delta.summary.last_revision);
-    if context.etcd.member().is_none() {
+    if context.member().is_none() {
         Box::pin(rivals::check_none_is_ahead(&context, &fence)).await?;
     }
     let name = SnapshotName::delta(start, last, delta.closed_at, context.settings.compression);
@@ -276,7 +276,7 @@ pub(super) async fn store_delta(
     };
     let begin = Instant::now();
     let uploading = Box::pin(upload(&context, &fence, object, body));
-    let (snapshot, identity) = context.settings.mounts.identify(uploading).await?;
+    let (snapshot, identity) = identify(&context, uploading).await?;
     // After a slow upload, the check for the full snapshot is stale, and is repeated.
     if begin.elapsed() >= full_presence::answer_timeout(&context) {
         Box::pin(remove_if_orphaned(
@@ -447,10 +447,25 @@ fn next_name_time(name: &SnapshotName) -> Timestamp {
     }
 }
 
+/// Runs an upload, and also returns the store and the keys that its snapshot needs. If the keys change during the
+/// upload, either set may have been used, so the identity lists both.
+pub(super) async fn identify<T, E>(
+    context: &BackupContext,
+    upload: impl Future<Output = Result<T, E>>,
+) -> Result<(T, Option<ChainIdentity>), E> {
+    let mut identity = context.access().map(|before| before.new_snapshot());
+    let stored = upload.await?;
+    if let Some((identity, after)) = identity.as_mut().zip(context.access()) {
+        identity.extend(&after.new_snapshot());
+    }
+    Ok((stored, identity))
+}
+
 #[cfg(test)]
 mod tests {
+    use process_basics::clock::whole_seconds;
+
     use super::*;
-    use crate::member::whole_seconds;
 
     /// Hours may pass until a delta is stored. Its writes are older all the same.
     #[test]

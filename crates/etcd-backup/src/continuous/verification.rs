@@ -1,5 +1,5 @@
-//! Decides whether the newest chain could be restored, by reading it back, and reports that as the condition
-//! `BackupVerified`.
+//! Decides whether the newest chain could be restored, by reading it back, and reports that as
+//! [`Check::Verified`], which is the condition `BackupVerified` of a member.
 //!
 //! # Invariants
 //!
@@ -20,14 +20,6 @@ pub(super) mod key_counts;
 
 use std::{convert::Infallible, time::Duration};
 
-use api::{
-    conditions::member as condition,
-    v1alpha1::{ConditionStatus, find_condition},
-};
-use etcd_backup::{
-    restore::{Backups, Credentials, Destination, OnDamage, Plan, Purpose, Refusal, Replaces, Rules},
-    verify::Verdict,
-};
 use etcd_storage::auth::Accounts;
 use process_basics::{Backoff, error_chain};
 use reason_codes::Reason;
@@ -38,8 +30,18 @@ use tokio::{
 };
 use tracing::{debug, warn};
 
-use super::{context::BackupContext, prefix::PrefixClusters, secrets};
-use crate::{backup_handle::NewestChain, etcd::logins::Logins};
+use super::{
+    context::BackupContext,
+    member::{Check, Member},
+    prefix::PrefixClusters,
+    secrets,
+};
+use crate::{
+    continuous::handle::NewestChain,
+    etcd::Login,
+    restore::{Backups, Credentials, Destination, OnDamage, Plan, Purpose, Refusal, Replaces, Rules},
+    verify::Verdict,
+};
 
 /// The delay of the first verification: a new backup owner has more urgent work.
 const FIRST_DELAY: Duration = Duration::from_secs(5);
@@ -127,9 +129,8 @@ pub(super) async fn run(context: &BackupContext) -> Infallible {
 }
 
 /// How a steward would log in after a restore. `None` if no steward has to: Druid doesn't run the cluster.
-fn restore_logins(context: &BackupContext) -> Option<(Credentials, Logins)> {
-    let connector = context.etcd.member()?;
-    Some((connector.login(), connector.next_logins()))
+fn restore_logins(context: &BackupContext) -> Option<(Credentials, Vec<Login>)> {
+    context.member().map(Member::restore_logins)
 }
 
 async fn verify_newest_chain(context: &BackupContext) -> ChainVerdict {
@@ -173,7 +174,7 @@ async fn check_restorable(context: &BackupContext, listing: Listing) -> Result<C
     let (credentials, logins) = restore_logins(context).unzip();
     let destination = Destination {
         credentials,
-        logins: logins.map(|logins| logins.of_spec().cloned().collect()),
+        logins,
         allows_auth_loss: context.settings.may_lose_auth,
         replaces: Replaces::LostData,
         ..Destination::default()
@@ -249,22 +250,22 @@ async fn verify_once(context: &BackupContext, mut backups: Backups) -> Result<Pl
     check.await.map_err(broke_off)?
 }
 
-/// Sets the condition `BackupVerified`, and publishes an Event when it changes between true and not true.
+/// Reports the verdict, and publishes an Event when the check begins or ceases to pass.
 /// `unreadable_for` is how long the verdict has been `Unknown`.
 async fn report(context: &BackupContext, verdict: ChainVerdict, unreadable_for: Duration) {
-    let (status, reason, message) = match verdict {
+    let (passed, reason, message) = match verdict {
         ChainVerdict::NoChain | ChainVerdict::Unencrypted => return,
         ChainVerdict::NeedsSetting(kind, why) => {
             warn!(why, "the newest backups can't be read with the present settings");
-            (ConditionStatus::Unknown, kind.reason(), why)
+            (None, kind.reason(), why)
         }
         ChainVerdict::Refused(refusal) => (
-            ConditionStatus::False,
+            Some(false),
             refusal.reason(),
             format!("the newest backup chain is intact, but a restore would be refused: {refusal}"),
         ),
         ChainVerdict::Intact(revision) => (
-            ConditionStatus::True,
+            Some(true),
             Reason::Verified,
             format!("the newest backup chain was read back, and is intact up to revision {revision}"),
         ),
@@ -274,27 +275,17 @@ async fn report(context: &BackupContext, verdict: ChainVerdict, unreadable_for: 
             if unreadable_for < UNREADABLE_AFTER {
                 return;
             }
-            (ConditionStatus::Unknown, Reason::ChainUnreadable, why)
+            (None, Reason::ChainUnreadable, why)
         }
         ChainVerdict::Damaged(why) => {
             warn!(why, "the newest backups are damaged");
-            (ConditionStatus::False, Reason::ChainDamaged, why)
+            (Some(false), Reason::ChainDamaged, why)
         }
     };
-    let was_intact = context.status.read(|member| {
-        find_condition(&member.conditions, condition::BACKUP_VERIFIED)
-            .is_none_or(|condition| condition.status == ConditionStatus::True)
-    });
-    let is_intact = status == ConditionStatus::True;
+    let is_intact = passed == Some(true);
     context.metrics.set_chain_verified(is_intact);
-    context
-        .status
-        .set_condition(condition::BACKUP_VERIFIED, status, reason, &message);
-    if let Some(kubernetes) = &context.kubernetes {
-        match (is_intact, was_intact) {
-            (false, true) => kubernetes.warning_event("Verify", reason, &message).await,
-            (true, false) => kubernetes.normal_event("Verify", reason, &message).await,
-            _ => {}
-        }
+    let before = context.set_finding(Check::Verified, passed, reason, &message);
+    if is_intact != before.is_none_or(|before| before.has_passed()) {
+        context.publish(!is_intact, "Verify", reason, &message).await;
     }
 }

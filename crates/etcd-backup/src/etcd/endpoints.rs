@@ -5,10 +5,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use etcd_backup::etcd::{Endpoint, EndpointError};
 use futures::future::join_all;
 
-use super::answer::Answer;
+use super::{Endpoint, EndpointError, answer::Answer};
 
 /// The members that a user has named. They aren't extended by the cluster's list, whose URLs may be meant for another network.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use etcd_client::Client;
 use tokio::sync::Mutex;
 
-use super::{EtcdError, Fault, batching, count_keys, target::Target};
+use super::{EtcdError, Fault, batching, requests::count_keys, target::Target};
 
 /// Clones share the connection.
 #[derive(Clone)]

@@ -1,15 +1,25 @@
 //! The etcd that sessions and watches call.
 
-use std::sync::Arc;
+use std::{fmt::Debug, sync::Arc};
 
+use async_trait::async_trait;
 use etcd_client::Client;
 
-use super::{Connector, EtcdError, endpoints::Endpoints};
+use super::{EtcdError, endpoints::Endpoints};
+
+/// Connects to the member that a steward looks after.
+#[async_trait]
+pub trait OwnMember: Debug + Send + Sync {
+    async fn connect(&self) -> Result<Client, EtcdError>;
+
+    /// Whether there are a user name and a password.
+    fn authenticates(&self) -> bool;
+}
 
 #[derive(Debug, Clone)]
 pub enum Target {
     /// The member that this steward looks after.
-    Member(Arc<Connector>),
+    Member(Arc<dyn OwnMember>),
     /// A member of a cluster that Druid doesn't run.
     Endpoints(Arc<Endpoints>),
 }
@@ -17,7 +27,7 @@ pub enum Target {
 impl Target {
     pub async fn connect(&self) -> Result<Client, EtcdError> {
         match self {
-            Self::Member(connector) => Box::pin(connector.local()).await,
+            Self::Member(connector) => connector.connect().await,
             Self::Endpoints(endpoints) => Box::pin(endpoints.chosen().connect()).await,
         }
     }
@@ -28,20 +38,6 @@ impl Target {
             Self::Member(connector) => connector.authenticates(),
             Self::Endpoints(endpoints) => endpoints.chosen().password.is_some(),
         }
-    }
-
-    /// `None` for a cluster that Druid doesn't run.
-    pub fn member(&self) -> Option<&Connector> {
-        match self {
-            Self::Member(connector) => Some(connector),
-            Self::Endpoints(_) => None,
-        }
-    }
-}
-
-impl From<&Connector> for Target {
-    fn from(connector: &Connector) -> Self {
-        Self::Member(Arc::new(connector.clone()))
     }
 }
 

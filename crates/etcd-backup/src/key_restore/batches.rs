@@ -8,11 +8,10 @@
 
 use std::collections::VecDeque;
 
-use etcd_backup::{keys::Selection, keyspace::Cursor};
-
 use super::{
     batch::Batch, error::KeyRestoreError, limits::Limits, live::LiveKeys, source::Source, verdict::Entry,
 };
+use crate::{keys::Selection, keyspace::Cursor};
 
 /// One walk through the keys.
 pub(super) struct Batches<'a> {

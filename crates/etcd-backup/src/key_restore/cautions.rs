@@ -1,8 +1,7 @@
 //! Warnings that users have to see before they approve a restore. This module does no I/O.
 
-use etcd_backup::keys::Selection;
-
 use super::verdict::Mode;
+use crate::keys::Selection;
 
 /// Whether a key has kube-apiserver's default prefix, or its value is an object as protobuf, encrypted, or as JSON.
 pub(super) fn is_of_kubernetes(key: &[u8], value: &[u8]) -> bool {

@@ -6,10 +6,6 @@
 
 use std::{collections::HashSet, io, sync::Arc, time::Duration};
 
-use etcd_backup::{
-    keys::{self, LogItem, Note, Selection, Span},
-    restore::{Refusal, RestorePoint},
-};
 use etcd_client::{ResponseHeader, WatchFilterType, WatchOptions, WatchStream};
 use etcd_storage::object::RestoreTarget;
 use sha2::{Digest as _, Sha256};
@@ -21,7 +17,9 @@ use tokio::{
 use super::{error::KeyRestoreError, site::Site, source};
 use crate::{
     etcd::{CALL_TIMEOUT, EtcdError, call, session::Session, target::Target, watch},
-    operations::ProgressReporter,
+    key_restore::ProgressReporter,
+    keys::{self, LogItem, Note, Selection, Span},
+    restore::{Refusal, RestorePoint},
 };
 
 /// How often a progress notification is requested again. etcd drops the request while the watch is behind.

@@ -3,13 +3,14 @@
 
 use std::io;
 
-use backup_cli::CliError;
-use etcd_backup::restore::Refusal;
 use kube_objects::undelete::{Obstacle, Problem};
 use process_basics::{HasReason, Retry};
 use reason_codes::Reason;
 
-use crate::{backup_handle::BackupError, etcd::EtcdError, stored_state::ComparisonError};
+use crate::{
+    continuous::BackupError, etcd::EtcdError, restore::Refusal, snapshot::file::Packed,
+    stored_state::ComparisonError,
+};
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeyRestoreError {
@@ -69,7 +70,7 @@ pub enum KeyRestoreError {
     )]
     Contended,
     #[error(transparent)]
-    File(#[from] Box<CliError>),
+    File(#[from] Packed),
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
     #[error(

@@ -2,7 +2,7 @@
 
 use etcd_storage::mvcc::RECORD_OVERHEAD;
 
-use crate::etcd_config::running::{DEFAULT_QUOTA_BYTES, RunningConfig};
+use crate::etcd::quota::DEFAULT_QUOTA_BYTES;
 
 /// etcd's defaults.
 const DEFAULT_MAX_TXN_OPS: usize = 128;
@@ -33,15 +33,6 @@ impl Limits {
             max_txn_ops: max_txn_ops.unwrap_or(DEFAULT_MAX_TXN_OPS),
             max_request_bytes: max_request_bytes.unwrap_or(DEFAULT_MAX_REQUEST_BYTES),
         }
-    }
-
-    pub fn of(config: &RunningConfig) -> Self {
-        let option = |name| usize::try_from(config.option(name)?.as_u64()?).ok();
-        Self::new(
-            Some(config.quota_bytes()),
-            option("max-txn-ops"),
-            option("max-request-bytes"),
-        )
     }
 
     /// Whether a batch of `keys` keys, which add `bytes` to the request, is small enough for one transaction.
@@ -84,18 +75,14 @@ mod tests {
 
     #[test]
     fn a_batch_stays_within_the_options_of_etcd() {
-        let dir = tempfile::tempdir().unwrap();
-        let config = RunningConfig::new(&dir.path().join("etcd.conf.yaml"));
-        for (options, keys, bytes) in [
-            ("name: a", 64, 512 << 10),
-            ("max-txn-ops: 5\nmax-request-bytes: 1000", 5, 872),
-            ("max-txn-ops: 9000\nmax-request-bytes: 9000000", 64, 512 << 10),
+        for (limits, keys, bytes) in [
+            (Limits::new(None, None, None), 64, 512 << 10),
+            (Limits::new(None, Some(5), Some(1000)), 5, 872),
+            (Limits::new(None, Some(9000), Some(9_000_000)), 64, 512 << 10),
         ] {
-            config.set(options);
-            let limits = Limits::of(&config);
-            assert!(limits.allow_batch(keys, bytes), "{options}");
-            assert!(!limits.allow_batch(keys + 1, bytes), "{options}");
-            assert!(!limits.allow_batch(keys, bytes + 1), "{options}");
+            assert!(limits.allow_batch(keys, bytes), "{limits:?}");
+            assert!(!limits.allow_batch(keys + 1, bytes), "{limits:?}");
+            assert!(!limits.allow_batch(keys, bytes + 1), "{limits:?}");
         }
     }
 

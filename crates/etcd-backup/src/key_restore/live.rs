@@ -2,14 +2,11 @@
 
 use std::{collections::BTreeSet, slice, time::Duration};
 
-use api::v1alpha1::Alarm;
-use etcd_backup::{keyspace::Cursor, restore::Refusal};
 use etcd_client::{
     Client, Compare, CompareOp, GetOptions, KeyValue, PutOptions, ResponseHeader, StatusResponse, Txn, TxnOp,
     TxnOpResponse, TxnResponse,
 };
 use kube_objects::{Marker, Registry};
-use steward_proto::v1::KeysPreview;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -19,8 +16,12 @@ use super::{
     verdict::{Entry, LiveKey, Verdict},
 };
 use crate::{
-    etcd::{self, CALL_TIMEOUT, EtcdError, Fault, call, call_on_keys, hex_id, session::Session},
-    maintenance::has_space,
+    etcd::{
+        self, CALL_TIMEOUT, EtcdError, Fault, call, call_on_keys, hex_id, quota::has_space, session::Session,
+    },
+    key_restore::Consent,
+    keyspace::Cursor,
+    restore::Refusal,
 };
 
 /// This is longer than etcd's own timeout, so that etcd's more specific error arrives first.
@@ -43,10 +44,7 @@ pub(super) struct LiveKeys<'a> {
 impl<'a> LiveKeys<'a> {
     /// Fails if `consent` is for another cluster, or for a revision that this cluster
     /// hasn't reached.
-    pub(super) async fn connect(
-        site: &'a Site,
-        consent: Option<&KeysPreview>,
-    ) -> Result<Self, KeyRestoreError> {
+    pub(super) async fn connect(site: &'a Site, consent: Option<&Consent>) -> Result<Self, KeyRestoreError> {
         let session = Session::open(&site.etcd).await?;
         let cluster_id = session
             .request(status)
@@ -89,7 +87,7 @@ impl<'a> LiveKeys<'a> {
     /// Fails unless the database leaves room for other clients after it has grown by `growth` bytes. Free pages are used first.
     pub(super) async fn check_room(&self, limits: Limits, growth: u64) -> Result<(), KeyRestoreError> {
         let status = self.request(status).await?;
-        if etcd::alarms(&status).any(|(_, alarm)| alarm == Alarm::NoSpace) {
+        if etcd::alarms(&status).any(|(_, alarm)| alarm == "NOSPACE") {
             return Err(KeyRestoreError::NoSpace);
         }
         let file = status.db_size().unsigned_abs();

@@ -26,8 +26,9 @@ use kube_objects::{
     Marker, ObjectId, Selector,
     undelete::{Action, Options, Plan, Problem},
 };
-use steward_proto::v1::{KeysPreview, RestoreKeysResult};
 use tokio::time::{Instant, sleep};
+
+use crate::key_restore::{Consent, Summary};
 
 pub(super) use self::moment::Moment;
 use self::{
@@ -38,7 +39,7 @@ use self::{
 use super::{
     KeyRestore, Mode, deletions::Deletions, error::KeyRestoreError, limits::database_bytes, live::LiveKeys,
 };
-use crate::operations::ProgressReporter;
+use crate::key_restore::ProgressReporter;
 
 /// How long etcd may be away during the writes. On k3s, the pause restarts etcd with the controller manager.
 const PATIENCE: Duration = Duration::from_mins(3);
@@ -66,16 +67,16 @@ pub(super) async fn run(
     kept: &mut Option<Moment>,
     live: LiveKeys<'_>,
     progress: &ProgressReporter,
-) -> Result<RestoreKeysResult, KeyRestoreError> {
+) -> Result<Summary, KeyRestoreError> {
     let moment = match kept.take() {
         Some(moment) => moment,
         None => Box::pin(Moment::read(restore, &objects.selector, &live, progress)).await?,
     };
     let moment = &*kept.insert(moment);
     let revision = live.revision().await?;
-    let mut preview = restore.consent.clone().unwrap_or_else(|| KeysPreview {
+    let mut preview = restore.consent.clone().unwrap_or_else(|| Consent {
         revision,
-        ..KeysPreview::default()
+        ..Consent::default()
     });
     preview.cluster_id = live.cluster_id();
     preview.source_revision = moment.revision;
@@ -111,7 +112,7 @@ pub(super) async fn run(
 async fn withdrawn(
     restore: &KeyRestore,
     moment: &Moment,
-    consent: &KeysPreview,
+    consent: &Consent,
     revision: i64,
     progress: &ProgressReporter,
 ) -> Result<HashSet<ObjectId>, KeyRestoreError> {
@@ -129,7 +130,7 @@ struct Run<'a> {
     restore: &'a KeyRestore,
     moment: &'a Moment,
     live: LiveKeys<'a>,
-    preview: KeysPreview,
+    preview: Consent,
     options: Options,
     progress: &'a ProgressReporter,
 }
@@ -167,7 +168,7 @@ impl Run<'_> {
             .find(|write| !limits.allow_request(writer::request_bytes(write)))
         {
             return Err(KeyRestoreError::RequestTooLarge {
-                key: terminal::escape_line(&write.id.to_string()),
+                key: plain_text::escape_line(&write.id.to_string()),
                 bytes: writer::request_bytes(write),
             });
         }
@@ -180,7 +181,7 @@ impl Run<'_> {
     }
 
     /// Says what the plan would do. Without anything to write, the objects have to be as requested already.
-    async fn describe(mut self, plan: Plan) -> Result<RestoreKeysResult, KeyRestoreError> {
+    async fn describe(mut self, plan: Plan) -> Result<Summary, KeyRestoreError> {
         self.check_room(&plan).await?;
         let controllers = Controllers::find(&self.live, self.moment.registry()).await?;
         let mut outcome = Outcome::planned(&plan, self.moment, self.restore.attempts_began());
@@ -202,7 +203,7 @@ impl Run<'_> {
         Ok(outcome.into_result(self.preview))
     }
 
-    async fn carry_out(&self, plan: Plan, is_partial: bool) -> Result<RestoreKeysResult, KeyRestoreError> {
+    async fn carry_out(&self, plan: Plan, is_partial: bool) -> Result<Summary, KeyRestoreError> {
         refuse_gaps(&plan, is_partial)?;
         self.check_room(&plan).await?;
         let (registry, site) = (self.moment.registry(), &self.restore.site);

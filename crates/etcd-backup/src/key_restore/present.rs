@@ -3,17 +3,18 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use etcd_backup::{
-    keys::{self, Selection},
-    restore::{Backups, RestorePoint, Rules},
-};
 use kube_objects::{Marker, Selector};
 use snapstore::SnapshotStore;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use super::{KeyRestore, deletions::Deletions, error::KeyRestoreError, live::LiveKeys, site::Site, source};
-use crate::{operations::ProgressReporter, stored_state};
+use crate::{
+    key_restore::ProgressReporter,
+    keys::{self, Selection},
+    restore::{Backups, RestorePoint, Rules},
+    stored_state,
+};
 
 /// Long enough for a change of the backup owner.
 const TIMEOUT: Duration = Duration::from_mins(2);
@@ -119,7 +120,7 @@ impl Site {
         &self,
         store: &Arc<SnapshotStore>,
     ) -> Result<Vec<Option<String>>, KeyRestoreError> {
-        if self.etcd.member().is_some() {
+        if self.has_member() {
             return Ok(vec![None]);
         }
         let all = Backups::open(store, self.rules(RestorePoint::Latest).await?)
@@ -134,7 +135,7 @@ impl Site {
 
     async fn has_state_of_etcd(&self, backups: &mut Backups, prefix: &[u8]) -> Result<bool, KeyRestoreError> {
         // Each restore by Druid makes a new cluster ID, so the ID proves the timeline.
-        if self.etcd.member().is_some() {
+        if self.has_member() {
             return Ok(true);
         }
         let (query, _stop_on_drop) = source::query(

@@ -1,9 +1,7 @@
 //! Counts the keys by their verdict. A report names only the first few keys of
 //! each group, so its size is bounded. This module does no I/O.
 
-use api::v1alpha1 as status;
-use etcd_backup::keys::{Printable, Selection};
-use steward_proto::v1::{KeyGroup, KeysPreview, RestoreKeysResult};
+use restore_preview::{Group, Preview};
 
 use super::{
     cautions::{cautions, is_of_kubernetes},
@@ -11,15 +9,18 @@ use super::{
     source::Source,
     verdict::{Entry, Mode, Verdict},
 };
+use crate::{
+    key_restore::{Consent, Summary},
+    keys::{Printable, Selection},
+};
 
-const MAX_NAMES: usize = 20;
+/// How many keys of each group are named.
+pub const MAX_NAMES: usize = 20;
 const MAX_NAME_LENGTH: usize = 256;
-/// Each of these needs a decision, so more of them are named.
-const MAX_PROBLEMS: usize = 200;
 
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    result: RestoreKeysResult,
+    result: Preview,
     keys: i64,
     growth: u64,
     has_kubernetes_objects: bool,
@@ -37,7 +38,7 @@ impl Report {
             Verdict::Leased => &mut self.result.leased,
             Verdict::Changed => &mut self.result.changed,
         };
-        let KeyGroup { count, names } = group.get_or_insert_default();
+        let Group { count, names } = group;
         *count += 1;
         if names.len() < MAX_NAMES {
             names.push(name(key));
@@ -52,7 +53,7 @@ impl Report {
     /// Adds what the writes of an exact restore don't show: how many later keys an earlier attempt has deleted, and the
     /// changed keys that a comparison after the writes has found.
     pub(super) fn complete_exact(&mut self, deleted_before: i64, verified: Self) {
-        self.result.deleted.get_or_insert_default().count += deleted_before;
+        self.result.deleted.count += deleted_before;
         self.result.changed = verified.result.changed;
     }
 
@@ -67,60 +68,23 @@ impl Report {
 
     pub(super) fn into_result(
         self,
-        preview: KeysPreview,
+        consent: Consent,
         selection: &Selection,
         mode: Mode,
         source: &Source,
-    ) -> RestoreKeysResult {
+    ) -> Summary {
         let cautions = cautions(selection, mode, self.has_kubernetes_objects);
-        RestoreKeysResult {
-            preview: Some(preview),
-            warnings: bounded_warnings(&[cautions, source.warnings.clone()].concat()),
-            ..self.result
-        }
-    }
-}
-
-/// As many warnings as fit into the status of a task.
-pub(super) fn bounded_warnings(warnings: &[String]) -> Vec<String> {
-    let first = warnings.iter().take(status::RestoreKeysResult::MAX_WARNINGS);
-    first
-        .map(|warning| cut(warning, status::RestoreKeysResult::MAX_WARNING_LENGTH))
-        .collect()
-}
-
-/// Keeps the first names of each group, so that the result fits into a response. A restore of objects names them all.
-pub(crate) fn shorten(result: &mut RestoreKeysResult) {
-    let RestoreKeysResult {
-        created,
-        overwritten,
-        repaired,
-        identical,
-        different,
-        problems,
-        ..
-    } = result;
-    let groups = [created, overwritten, repaired, identical, different].map(|group| (group, MAX_NAMES));
-    for (group, most) in groups.into_iter().chain([(problems, MAX_PROBLEMS)]) {
-        if let Some(group) = group {
-            group.names.truncate(most);
+        Summary {
+            consent,
+            keys: self.result,
+            warnings: [cautions, source.warnings.clone()].concat(),
         }
     }
 }
 
 /// The name of a key, escaped and shortened so that it fits into a report.
 pub(super) fn name(key: &[u8]) -> String {
-    cut(&Printable(key).to_string(), MAX_NAME_LENGTH)
-}
-
-fn cut(text: &str, max_bytes: usize) -> String {
-    if text.len() <= max_bytes {
-        return text.to_owned();
-    }
-    format!(
-        "{}…",
-        &text[..text.floor_char_boundary(max_bytes - '…'.len_utf8())]
-    )
+    plain_text::cut(&Printable(key).to_string(), MAX_NAME_LENGTH)
 }
 
 #[cfg(test)]

@@ -1,23 +1,32 @@
 //! The surroundings of a restore of keys: a member's steward, or the command line.
 
 use std::{
+    fmt::Debug,
     io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use backup_cli::KeySource;
-use etcd_backup::restore::{Purpose, RestorePoint, Rules};
+use async_trait::async_trait;
 use snapstore::{SnapshotKind, SnapshotStore};
 
 use super::limits::Limits;
 use crate::{
-    backup_handle::{BackupError, BackupHandle, SnapshotMarks},
-    bootstrap::source_check::rules_for_keys,
+    continuous::{BackupError, BackupHandle, SnapshotMarks},
     etcd::target::Target,
-    member::MemberContext,
-    volume,
+    keys::KeySource,
+    restore::{Purpose, RestorePoint, Rules},
 };
+
+/// What a member's steward knows beyond the command line.
+#[async_trait]
+pub trait Host: Debug + Send + Sync {
+    /// The rules that choose the Etcd's snapshots for a point.
+    async fn rules(&self, point: RestorePoint) -> io::Result<Rules>;
+
+    /// The bytes that the member's volume can spare.
+    fn spare_bytes(&self) -> u64;
+}
 
 #[derive(Debug, Clone)]
 pub struct Site {
@@ -26,23 +35,11 @@ pub struct Site {
     pub(super) limits: Limits,
     /// The folder for temporary files.
     pub(super) temp: PathBuf,
-    member: Option<(Box<MemberContext>, BackupHandle)>,
+    member: Option<(Arc<dyn Host>, BackupHandle)>,
 }
 
 impl Site {
-    /// Temporary files go to the data volume, which is sized for a second database, while the scratch space is sized only for a
-    /// compressed one.
-    pub fn of_member(context: MemberContext, backups: BackupHandle, limits: Limits) -> Self {
-        Self {
-            etcd: (&context.connector).into(),
-            source: KeySource::Store(Arc::clone(&backups.store)),
-            limits,
-            temp: context.volume.clone(),
-            member: Some((Box::new(context), backups)),
-        }
-    }
-
-    pub fn of_command(etcd: Target, source: KeySource, limits: Limits, temp: &Path) -> Self {
+    pub fn new(etcd: Target, source: KeySource, limits: Limits, temp: &Path) -> Self {
         Self {
             etcd,
             source,
@@ -50,6 +47,18 @@ impl Site {
             temp: temp.to_owned(),
             member: None,
         }
+    }
+
+    /// Makes this the site of a member's steward, which may own the backups.
+    pub fn of_member(self, host: Arc<dyn Host>, backups: BackupHandle) -> Self {
+        Self {
+            member: Some((host, backups)),
+            ..self
+        }
+    }
+
+    pub(super) fn has_member(&self) -> bool {
+        self.member.is_some()
     }
 
     /// `None` if the keys come from a file.
@@ -63,7 +72,7 @@ impl Site {
     /// The rules that choose the snapshots for a point.
     pub(super) async fn rules(&self, point: RestorePoint) -> io::Result<Rules> {
         match &self.member {
-            Some((context, _)) => rules_for_keys(context, point).await.map_err(io::Error::other),
+            Some((host, _)) => host.rules(point).await,
             None => Ok(Rules {
                 point,
                 ..Rules::newest(Purpose::Check, None)
@@ -73,8 +82,7 @@ impl Site {
 
     /// The bytes that the member's volume can spare. `None` without a member.
     pub(super) fn spare_bytes(&self) -> Option<u64> {
-        let (context, _) = self.member.as_ref()?;
-        Some(volume::spare_bytes(&context.volume))
+        self.member.as_ref().map(|(host, _)| host.spare_bytes())
     }
 
     /// Stores the latest writes if this process owns the backups, and returns whether it does.

@@ -2,11 +2,6 @@
 
 use std::{io, ops::ControlFlow, sync::Arc};
 
-use backup_cli::KeySource;
-use etcd_backup::{
-    keys::{self, Keys, Query, Selection},
-    restore::{Backups, Refusal, RestorePoint, Rules},
-};
 use etcd_storage::object::RestoreTarget;
 use sha2::{Digest as _, Sha256};
 use tokio::task::spawn_blocking;
@@ -19,7 +14,11 @@ use super::{
     site::Site,
     verdict::{Entry, Mode},
 };
-use crate::{operations::ProgressReporter, volume};
+use crate::{
+    key_restore::ProgressReporter,
+    keys::{self, KeySource, Keys, Query, Selection},
+    restore::{Backups, Refusal, RestorePoint, Rules},
+};
 
 pub(super) struct Source {
     /// The reader of the keys. It is `None` while a blocking thread has it.
@@ -58,7 +57,7 @@ impl Found {
                     RestorePoint::Revision(revision) => RestoreTarget::Revision(revision),
                     _ => RestoreTarget::Latest,
                 };
-                let keys = file.state(&query, target).await.map_err(Box::new)?;
+                let keys = query.state(file.chain()?, target).await?;
                 return Ok(Self {
                     revision: keys.revision(),
                     timeline: None,
@@ -179,7 +178,7 @@ pub(super) fn query(site: &Site, selection: Selection, progress: &ProgressReport
 
 /// Converts an error of a [`query`]. A full volume gets an error of its own, because a retry doesn't help.
 pub(super) fn reader_error(refusal: Refusal) -> KeyRestoreError {
-    if volume::is_full(&refusal) {
+    if file_system::space::ran_out_of_space(&refusal) {
         return Refusal::VolumeTooSmall("a copy of the backups beside the database".to_owned()).into();
     }
     refusal.into()

@@ -1,8 +1,7 @@
 //! What a restore is about: keys, or the objects of a Kubernetes cluster.
 
-use etcd_backup::keys::Selection;
-
 use super::objects::Objects;
+use crate::keys::Selection;
 
 #[derive(Debug)]
 pub enum Subject {

@@ -1,6 +1,6 @@
 //! Decides what happens to one key, given its state in the backups and in the cluster. This module does no I/O.
 
-use etcd_backup::keys::Version;
+use crate::keys::Version;
 
 /// The bytes of protobuf tags, lengths and the revision in one comparison and one put.
 const OPERATION_OVERHEAD: usize = 40;

@@ -62,6 +62,16 @@ pub struct RemoteChain {
     pub size: u64,
 }
 
+impl RemoteChain {
+    pub fn of_unknown_size(objects: Chain) -> Self {
+        Self {
+            objects,
+            downloaded: Arc::default(),
+            size: 0,
+        }
+    }
+}
+
 /// A complete data directory that no etcd has started on.
 #[derive(Debug)]
 pub struct NewDataDir {

@@ -38,7 +38,7 @@ pub struct Destination {
 }
 
 /// What the stewards can log in to etcd with.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Credentials {
     /// Nothing.
     None,

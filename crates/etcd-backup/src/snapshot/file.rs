@@ -1,9 +1,9 @@
-//! Recognizes snapshot files that are compressed or in an archive, which would otherwise look damaged.
+//! Reads a full snapshot from a file, and recognizes files that are compressed or in an archive, which would otherwise look damaged.
 
 use std::{
     fs::File,
     io::{self, Read},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use etcd_storage::{
@@ -11,8 +11,6 @@ use etcd_storage::{
     object::{Chain, Object},
 };
 use snapstore::Encryption;
-
-use super::error::CliError;
 
 /// Formats by the offset and the bytes of their signature. A database has zeros at these offsets.
 const SIGNATURES: [(&str, usize, &[u8]); 8] = [
@@ -26,8 +24,15 @@ const SIGNATURES: [(&str, usize, &[u8]); 8] = [
     ("tar", 257, b"ustar"),
 ];
 
+#[derive(Debug, thiserror::Error)]
+#[error("{path} is packed with {format}: unpack it, and pass the extracted snapshot")]
+pub struct Packed {
+    pub path: PathBuf,
+    pub format: &'static str,
+}
+
 /// A file as a chain without deltas.
-pub(super) fn chain_of(path: &Path, encryption: Encryption) -> Result<Chain, CliError> {
+pub fn chain_of(path: &Path, encryption: Encryption) -> Result<Chain, Packed> {
     let source = path.to_owned();
     let base = Object {
         name: path.display().to_string(),
@@ -54,7 +59,7 @@ fn open(path: &Path, encryption: &Encryption) -> io::Result<Box<dyn Read + Send>
 }
 
 /// The compression of a file, below its encryption. Fails if something is left to unpack after it.
-fn compression_of(path: &Path, encryption: &Encryption) -> Result<Compression, CliError> {
+fn compression_of(path: &Path, encryption: &Encryption) -> Result<Compression, Packed> {
     // What is read from a pipe would be missing later.
     if !path.is_file() {
         return Ok(Compression::None);
@@ -76,27 +81,23 @@ fn compression_of(path: &Path, encryption: &Encryption) -> Result<Compression, C
     let found = SIGNATURES
         .iter()
         .find(|(_, at, bytes)| content.get(*at..).is_some_and(|rest| rest.starts_with(bytes)));
-    found.map_or(Ok(compression), |(format, ..)| Err(packed(path, format)))
+    found.map_or(Ok(compression), |(format, ..)| {
+        Err(Packed {
+            path: path.to_owned(),
+            format,
+        })
+    })
 }
 
 /// Fails for a file that is packed in any way.
-pub(super) fn require_unpacked(path: &Path) -> Result<(), CliError> {
+pub fn require_unpacked(path: &Path) -> Result<(), Packed> {
     match compression_of(path, &Encryption::Off)? {
         Compression::None => Ok(()),
-        compression => Err(packed(path, compression.name())),
+        compression => Err(Packed {
+            path: path.to_owned(),
+            format: compression.name(),
+        }),
     }
-}
-
-fn packed(path: &Path, format: &str) -> CliError {
-    let other_way = if format == "age" {
-        "; or pass the decryption key to `restore` or `keys` with --encryption-keys"
-    } else {
-        ""
-    };
-    CliError::Usage(format!(
-        "{} is packed with {format}: unpack it, and pass the extracted snapshot{other_way}",
-        path.display()
-    ))
 }
 
 /// The first bytes of the content. Errors are left to the command, which reads all of it.

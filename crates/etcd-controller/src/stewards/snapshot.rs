@@ -16,7 +16,7 @@
 
 use std::{fmt, time::Duration};
 
-use api::{backup_access::BackupAccess, etcd_version::EtcdVersion, labels::annotation, v1alpha1::Etcd};
+use api::{etcd_version::EtcdVersion, labels::annotation, v1alpha1::Etcd};
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 use operator::cache::decoded;
@@ -70,7 +70,7 @@ impl fmt::Display for Purpose {
 
 /// The store in which a snapshot is required. `None` if the Etcd has no store, or the annotation skips the snapshot.
 pub(crate) fn required_store(etcd: &Etcd) -> Option<String> {
-    BackupAccess::of(etcd)
+    etcd.backup_access()
         .map(|access| access.store)
         .filter(|_| !etcd.annotations().contains_key(annotation::SKIP_SNAPSHOT))
 }
@@ -78,7 +78,11 @@ pub(crate) fn required_store(etcd: &Etcd) -> Option<String> {
 /// The second store if the Etcd hibernates, and otherwise an empty string. The snapshot has to reach that store too,
 /// because no steward copies to it once the pods are gone.
 pub(crate) fn required_secondary_store(etcd: &Etcd) -> String {
-    let secondary = BackupAccess::secondary(&etcd.spec.backup, None).filter(|_| etcd.spec.replicas == 0);
+    let secondary = etcd
+        .spec
+        .backup
+        .secondary_access(None)
+        .filter(|_| etcd.spec.replicas == 0);
     secondary.map_or_default(|access| access.store)
 }
 

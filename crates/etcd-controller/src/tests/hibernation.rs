@@ -1,6 +1,6 @@
 //! Hibernation, and to which pods the client Service leads.
 
-use api::backup_access::{BackupAccess, Mismatch};
+use api::backup_access::Mismatch;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Service, ServiceSpec};
 use reason_codes::Reason;
@@ -238,7 +238,7 @@ async fn a_hibernated_etcd_notices_that_the_secret_of_its_store_is_gone() {
     let store = json!({"secretRef": {"name": "keys"}, "endpointOverride": "https://s3.example.com"});
     server.patch::<Etcd>("main", &json!({"spec": {"backup": {"store": store}}}));
     for expected in [Err(Mismatch::SecretMissing("keys".to_owned())), Ok(())] {
-        let access = BackupAccess::of(&publish_secrets(&server).await).unwrap();
+        let access = publish_secrets(&server).await.backup_access().unwrap();
         assert_eq!(access.opens(&access.any_chain()), expected);
         put_key(&server, 1);
     }

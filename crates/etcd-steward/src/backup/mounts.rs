@@ -9,7 +9,7 @@ use std::{
 
 use api::{
     backup_access::{BackupAccess, SecretData, SecretRole},
-    v1alpha1::{BackupSecrets, BackupSpec, ChainIdentity},
+    v1alpha1::{BackupSecrets, BackupSpec},
 };
 
 /// The Secrets that are mounted into this pod. Each method reads the files again, which are few and small.
@@ -29,25 +29,11 @@ impl Mounts {
     }
 
     pub(crate) fn primary(&self) -> Option<BackupAccess> {
-        BackupAccess::primary(&self.spec, Some(&self.secrets()))
+        self.spec.access(Some(&self.secrets()))
     }
 
     pub(crate) fn secondary(&self) -> Option<BackupAccess> {
-        BackupAccess::secondary(&self.spec, Some(&self.secrets()))
-    }
-
-    /// Runs an upload, and also returns the store and the keys that its snapshot needs. If the keys change during the
-    /// upload, either set may have been used, so the identity lists both.
-    pub(super) async fn identify<T, E>(
-        &self,
-        upload: impl Future<Output = Result<T, E>>,
-    ) -> Result<(T, Option<ChainIdentity>), E> {
-        let mut identity = self.primary().map(|before| before.new_snapshot());
-        let stored = upload.await?;
-        if let Some((identity, after)) = identity.as_mut().zip(self.primary()) {
-            identity.extend(&after.new_snapshot());
-        }
-        Ok((stored, identity))
+        self.spec.secondary_access(Some(&self.secrets()))
     }
 }
 

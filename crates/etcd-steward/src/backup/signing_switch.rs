@@ -9,30 +9,29 @@ use api::{
     backup_access::{BackupAccess, Mismatch},
     v1alpha1::{ChainIdentity, MemberSnapshots},
 };
-use snapstore::StoredSnapshot;
+use snapstore::SnapshotName;
 use tokio::time::timeout;
 
-use crate::backup::context::BackupContext;
+use super::mounts::Mounts;
+use crate::member::kubernetes::Kubernetes;
 
 /// The records only decide the type of an Event, so backups don't wait long for the API server.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether `full` begins the last chain that the members stored before signing was switched. False if that is unknown.
-pub(super) async fn has_ended_chain(context: &BackupContext, full: &StoredSnapshot) -> bool {
-    let mounts = &context.settings.mounts;
+pub(super) async fn has_ended_chain(kubernetes: &Kubernetes, mounts: &Mounts, full: &SnapshotName) -> bool {
     let Some(access) = mounts.primary() else {
         return false;
     };
-    let Some(records) = read_records(context).await else {
+    let Some(records) = read_records(kubernetes).await else {
         return false;
     };
-    recorded_chain(&records, &access, &full.name.to_string())
+    recorded_chain(&records, &access, &full.to_string())
         .is_some_and(|chain| is_switched(chain, &access, mounts.spec.signing.is_some()))
 }
 
 /// What the members have recorded as backup owners. `None` unless all records could be read.
-async fn read_records(context: &BackupContext) -> Option<Vec<MemberSnapshots>> {
-    let kubernetes = context.kubernetes.as_ref()?;
+async fn read_records(kubernetes: &Kubernetes) -> Option<Vec<MemberSnapshots>> {
     let statuses = timeout(RECORDS_TIMEOUT, kubernetes.member_statuses()).await;
     let mut records = Vec::new();
     for (_, status) in statuses.ok()? {
@@ -79,7 +78,6 @@ fn is_switched(chain: &ChainIdentity, access: &BackupAccess, spec_has_signing: b
 
 #[cfg(test)]
 mod tests {
-    use api::v1alpha1::SignaturePolicy;
     use serde_json::{from_value, json};
 
     use super::*;
@@ -92,10 +90,8 @@ mod tests {
             missing_secret: None,
             keys: from_value(json!({"signing": keys})).unwrap(),
             encrypts: false,
-            signatures: match signing_key {
-                Some(_) => SignaturePolicy::Required,
-                None => SignaturePolicy::IfPresent,
-            },
+            checks_signatures: true,
+            requires_signatures: signing_key.is_some(),
         }
     }
 

@@ -6,6 +6,7 @@ use std::{
     path::Path,
 };
 
+use etcd_backup::etcd::quota::DEFAULT_QUOTA_BYTES;
 use etcd_storage::safe_path::SafePath;
 use serde_json::{Map, Value};
 use tokio::sync::watch;
@@ -14,8 +15,6 @@ use super::{ConfigError, parse};
 
 /// The size limit of the file, in bytes. A configuration of the etcd-controller has a few KiB.
 const MAX_SIZE: u64 = 1 << 20;
-/// etcd's default for `quota-backend-bytes`.
-pub const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 /// The configuration that this process sent to the launcher, or else the one that an earlier process sent,
 /// from the file where the launcher keeps it. Other programs in etcd's container can write to that folder, so

@@ -8,7 +8,7 @@ use std::{
 
 use api::steward::{KeyNames, path};
 use etcd_storage::safe_path::SafePath;
-use steward_proto::v1::{KeyGroup, RestoreKeysResult};
+use restore_preview::Preview;
 
 use crate::volume::replace_file;
 
@@ -27,18 +27,17 @@ pub fn file(socket: &Path) -> PathBuf {
     socket.with_file_name("key-names.json")
 }
 
-pub(crate) fn keep(file: &Path, request_id: String, result: &RestoreKeysResult) -> io::Result<()> {
-    let of = |group: &Option<KeyGroup>| group.clone().unwrap_or_default().names;
+pub(crate) fn keep(file: &Path, request_id: String, keys: &Preview) -> io::Result<()> {
     let names = KeyNames {
         request_id,
-        created: of(&result.created),
-        overwritten: of(&result.overwritten),
-        repaired: of(&result.repaired),
-        deleted: of(&result.deleted),
-        different: of(&result.different),
-        leased: of(&result.leased),
-        changed: of(&result.changed),
-        problems: of(&result.problems),
+        created: keys.created.names.clone(),
+        overwritten: keys.overwritten.names.clone(),
+        repaired: keys.repaired.names.clone(),
+        deleted: keys.deleted.names.clone(),
+        different: keys.different.names.clone(),
+        leased: keys.leased.names.clone(),
+        changed: keys.changed.names.clone(),
+        problems: keys.problems.names.clone(),
     };
     replace_file(file, &serde_json::to_vec(&names)?)
 }

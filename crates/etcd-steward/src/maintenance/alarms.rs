@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 
 use api::defragmentation::reason;
+use etcd_backup::etcd::quota::has_space;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client};
 use steward_proto::v1::DefragmentResult;
 use tracing::{info, warn};
 
-use super::{Maintenance, MaintenanceError, Selection, Threshold, full_databases::has_space};
+use super::{Maintenance, MaintenanceError, Selection, Threshold};
 use crate::{
     etcd::{CALL_TIMEOUT, EtcdError, call, hex_id, quorum_call},
     member::view::ConnectedMember,

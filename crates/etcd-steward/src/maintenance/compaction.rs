@@ -19,16 +19,14 @@
 
 use std::{collections::HashSet, time::Duration};
 
+use etcd_backup::etcd::watch::{Watch, is_delete};
 use etcd_client::{Client, CompactionOptions, GetOptions};
 use steward_proto::v1::CompactResult;
 use tokio::time::timeout;
 use tracing::info;
 
 use super::{Maintenance, MaintenanceError, members::disk_time_of};
-use crate::etcd::{
-    self, CALL_TIMEOUT, Connector, EtcdError, Fault, call, get,
-    watch::{Watch, is_delete},
-};
+use crate::etcd::{self, CALL_TIMEOUT, Connector, EtcdError, Fault, call, get};
 
 /// The call returns when the old revisions are deleted from the database, which takes long after a long
 /// history.

@@ -23,6 +23,7 @@ use api::{
     conditions::history_compacted,
     v1alpha1::{Condition, ConditionStatus, MemberRole, find_condition},
 };
+use etcd_backup::{continuous::BackupHandle, etcd::session::Session};
 use jiff::Timestamp;
 use process_basics::error_chain;
 use reason_codes::Reason;
@@ -36,8 +37,7 @@ use super::{
     compaction::{compact_physically, is_readable, safe_revision},
 };
 use crate::{
-    backup_handle::BackupHandle,
-    etcd::{EtcdError, linearizable_read, session::Session},
+    etcd::{EtcdError, linearizable_read},
     etcd_config::{self, ConfigError, retention::Retention},
     member::{MemberContext, status::is_locked_out},
 };

@@ -16,6 +16,7 @@
 //! the history is compacted at revision 705. The database is defragmented again, although etcd may still report no free
 //! pages.
 
+use etcd_backup::etcd::quota::has_space;
 use etcd_client::ResponseHeader;
 
 use super::{
@@ -23,9 +24,6 @@ use super::{
     compaction::{compact_physically, is_readable},
 };
 use crate::member::view::ConnectedMember;
-
-/// NOSPACE is disarmed once a twentieth of the quota is free.
-const MIN_FREE_DIVISOR: u64 = 20;
 
 /// The last defragmentation of a member's full database.
 #[derive(Debug, Clone, Copy)]
@@ -71,11 +69,6 @@ impl Maintenance {
         };
         self.attempts.lock().await.insert(member, attempt);
     }
-}
-
-/// Whether a database of `size` bytes is far enough below the quota for NOSPACE to be disarmed.
-pub fn has_space(size: u64, quota: u64) -> bool {
-    size <= quota - quota / MIN_FREE_DIVISOR
 }
 
 /// Finds the oldest revision that the member can read, by a binary search. The calls that return it directly are

@@ -24,6 +24,7 @@ use api::{
     steward::ClusterMember,
     v1alpha1::{Condition, EtcdMemberStatus, MemberRole, find_condition},
 };
+use etcd_backup::continuous::BackupHandle;
 use futures::future::join_all;
 use process_basics::{backoff::jitter, error_chain};
 use reason_codes::Reason;
@@ -33,7 +34,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::{LeadershipTransfer, Maintenance};
-use crate::{backup_handle::BackupHandle, member::peer_stewards::connect};
+use crate::member::peer_stewards::connect;
 
 /// A successor has to pass the test this many times in a row, while this member fails it. A single difference may be
 /// chance, if the store drops some requests or has just come back.

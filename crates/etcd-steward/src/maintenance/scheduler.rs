@@ -32,6 +32,7 @@ use api::{
     quantity,
     v1alpha1::MemberRole,
 };
+use etcd_backup::{continuous::BackupHandle, etcd::session::Session};
 use jiff::Timestamp;
 use process_basics::backoff::until;
 use reason_codes::Reason;
@@ -43,8 +44,6 @@ use tracing::{info, warn};
 use self::term::{EarlierTerms, TermState};
 use super::{Maintenance, Selection, Threshold};
 use crate::{
-    backup_handle::BackupHandle,
-    etcd::session::Session,
     member::MemberContext,
     operations::{OperationFailure, Operations, wait},
 };

@@ -1,11 +1,12 @@
 //! Counts the keys of a cluster that was just restored, so that users can compare them with what they expect.
 
 use api::v1alpha1::{EtcdMemberStatus, RestorationStatus, RestorationType};
+use etcd_backup::etcd::session::Session;
 use jiff::{SignedDuration, Timestamp};
 use tracing::debug;
 
 use super::status::Status;
-use crate::etcd::{Connector, session::Session};
+use crate::etcd::Connector;
 
 /// How long after a restore the count is tried. etcd may need minutes to load a large database, but much later the
 /// restored revision is compacted, and can't be read.

@@ -11,6 +11,7 @@ use api::{
 };
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use process_basics::clock::whole_seconds;
 use reason_codes::Reason;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -151,11 +152,6 @@ pub fn is_locked_out(status: &EtcdMemberStatus) -> bool {
 /// The current time as statuses contain it.
 pub fn now() -> Time {
     Time(whole_seconds(Timestamp::now()))
-}
-
-/// Cuts off fractions of a second, which times in Kubernetes objects don't have.
-pub fn whole_seconds(time: Timestamp) -> Timestamp {
-    Timestamp::from_second(time.as_second()).unwrap_or(time)
 }
 
 #[cfg(test)]

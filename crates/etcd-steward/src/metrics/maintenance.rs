@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use process_basics::metrics::Registrar;
-use prometheus_client::{encoding::EncodeLabelSet, metrics::gauge::Gauge};
-
-use super::{
-    Metrics,
+use process_basics::metrics::{
+    Registrar,
     families::{Durations, register, result, signed},
 };
+use prometheus_client::{encoding::EncodeLabelSet, metrics::gauge::Gauge};
+
+use super::Metrics;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct EndpointLabels {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use process_basics::metrics::Registrar;
-use prometheus_client::metrics::{counter::Counter, family::Family};
-
-use super::{
-    Metrics,
+use process_basics::metrics::{
+    Registrar,
     families::{Durations, ResultLabel, register},
 };
+use prometheus_client::metrics::{counter::Counter, family::Family};
+
+use super::Metrics;
 
 /// A change of the cluster's members that the steward asks etcd for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,13 +7,12 @@ use nix::sys::{
     resource::{Resource, UsageWho, getrlimit, getrusage},
     time::TimeValLike as _,
 };
+use process_basics::metrics::families::signed;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
-
-use super::families::signed;
 
 #[derive(Debug)]
 pub(super) struct Process {

@@ -14,20 +14,20 @@ fn keeps_the_names_of_etcd_backup_restore() {
     let metrics = Metrics::new(&registry);
     let second = Duration::from_secs(1);
     let name = SnapshotName::full(7, Timestamp::UNIX_EPOCH, Compression::Gzip);
-    metrics.snapshot_stored(&name);
-    metrics.snapshot_ended(SnapshotKind::Delta, false, second);
-    metrics.snapshot_failed(Reason::Timeout);
-    metrics.collected(&RetentionSummary {
+    metrics.backups.snapshot_stored(&name);
+    metrics.backups.snapshot_ended(SnapshotKind::Delta, false, second);
+    metrics.backups.snapshot_failed(Reason::Timeout);
+    metrics.backups.collected(&RetentionSummary {
         fulls: 2,
         ..RetentionSummary::default()
     });
     metrics.validated(true, second);
     metrics.restored(true, second);
     metrics.defragmented("http://a:1", true, second);
-    metrics.set_owner(true);
-    metrics.set_uncovered(1, Some(Timestamp::UNIX_EPOCH));
-    metrics.verified(SnapshotKind::Full, true, second);
-    metrics.secondary_synced(true, second);
+    metrics.backups.set_owner(true);
+    metrics.backups.set_uncovered(1, Some(Timestamp::UNIX_EPOCH));
+    metrics.backups.verified(SnapshotKind::Full, true, second);
+    metrics.backups.secondary_synced(true, second);
     for change in [
         MembershipChange::AddLearner,
         MembershipChange::Promote,
@@ -53,6 +53,7 @@ fn keeps_the_names_of_etcd_backup_restore() {
         "etcdbr_snapstore_latest_deltas_total 0",
         "etcdbr_snapstore_latest_deltas_revisions_total 0",
         "etcdbr_snapshotter_failure{error=\"Timeout\"} 1",
+        "etcdbr_validation_duration_seconds_count{succeeded=\"false\"} 0",
         "etcdbr_cluster_size 0",
         "etcdbr_is_learner 0",
         "etcdbr_is_learner_count_total{succeeded=\"true\"} 1",
@@ -66,6 +67,7 @@ fn keeps_the_names_of_etcd_backup_restore() {
         );
     }
     for name in [
+        "etcdbr_build_info{component=\"etcd-steward\",",
         "etcdbr_network_transmitted_bytes ",
         "etcdbr_network_received_bytes ",
         "\nprocess_cpu_seconds_total ",
@@ -73,48 +75,4 @@ fn keeps_the_names_of_etcd_backup_restore() {
     ] {
         assert!(text.contains(name), "{name} is missing");
     }
-}
-
-/// Stale values would raise alerts.
-#[test]
-fn resets_the_backups_when_another_steward_owns_them() {
-    let registry = Registry::default();
-    let metrics = Metrics::new(&registry);
-    let initial = registry.encode().unwrap();
-    metrics.set_owner(true);
-    metrics.set_uncovered(10, Some(Timestamp::UNIX_EPOCH));
-    metrics.set_full_required(true);
-    metrics.set_watch_behind(3);
-    metrics.set_chain_verified(true);
-    metrics.set_keys_collapsed(true);
-    metrics.snapshot_stored(&SnapshotName::full(7, Timestamp::UNIX_EPOCH, Compression::Gzip));
-    metrics.store.secondary_synced.set(Some(1));
-    metrics.store.locked.set(2);
-    metrics.store.deltas.set(4);
-    metrics.store.delta_revisions.set(40);
-    let owned = registry.encode().unwrap();
-    metrics.reset_backups();
-    let without_usage = |text: &str| {
-        let lines = text
-            .lines()
-            .filter(|line| !line.starts_with("etcdbr_network") && !line.starts_with("process_"));
-        lines.map(str::to_owned).collect::<Vec<_>>()
-    };
-    assert_ne!(without_usage(&owned), without_usage(&initial));
-    let reset = registry.encode().unwrap();
-    assert_eq!(without_usage(&reset), without_usage(&initial));
-    for line in [
-        "etcdbr_snapshot_required{kind=\"Full\"} 0",
-        "etcdbr_uncovered_revisions 0",
-        "etcdbr_snapshot_gc_total{kind=\"Chunk\",succeeded=\"false\"} 0",
-        "etcdbr_snapshot_duration_seconds_count{kind=\"Incr\",succeeded=\"false\"} 0",
-        "etcdbr_validation_duration_seconds_count{succeeded=\"false\"} 0",
-    ] {
-        assert!(
-            reset.lines().any(|found| found == line),
-            "{line} is missing in\n{reset}"
-        );
-    }
-    assert!(reset.contains("etcdbr_build_info{component=\"etcd-steward\","));
-    assert!(!reset.contains("\netcdbr_backup_covered_timestamp_seconds "));
 }

@@ -1,7 +1,12 @@
 //! Starts operations, whether they are requested by gRPC or by HTTP.
 
 use api::{defragmentation::reason, quantity, v1alpha1::EtcdMemberStatus};
-use etcd_backup::{keys, restore::RestorePoint};
+use etcd_backup::{
+    continuous::{BackupHandle, SnapshotMarks},
+    key_restore::{KeyRestore, Mode, Objects, ProgressReporter, ReadKeys, Subject},
+    keys,
+    restore::RestorePoint,
+};
 use kube_objects::{Registry, Scope, Selector};
 use snapstore::{SnapshotKind, StoredSnapshot};
 use steward_proto::v1::{
@@ -13,8 +18,7 @@ use tokio::sync::watch;
 use super::{Api, error::ApiError, recovery::restore_point};
 use crate::{
     backup::OfflineSnapshots,
-    backup_handle::{BackupHandle, SnapshotMarks},
-    key_restore::{KeyRestore, Limits, Mode, Objects, ReadKeys, Site, Subject, names, shorten},
+    key_restore::{self, names},
     maintenance::{MaintenanceError, Selection, Threshold},
     member::rewind,
     operations::{OperationFailure, OperationRequest},
@@ -171,15 +175,11 @@ impl Api {
         let point = point.or_else(|| wanted.objects.as_ref().map(|_| RestorePoint::Latest));
         let restore = KeyRestore {
             timeline: wanted.point.as_ref().and_then(|point| point.timeline.clone()),
-            site: Site::of_member(
-                self.context.clone(),
-                self.backups()?.clone(),
-                Limits::of(&self.running_config),
-            ),
+            site: key_restore::site(&self.context, self.backups()?, &self.running_config),
             subject,
             point: point.ok_or_else(|| invalid("point", "set snapshot, revision or time"))?,
             mode: Mode::of_flags(wanted.overwrite, wanted.exact),
-            consent: wanted.consent.clone(),
+            consent: wanted.consent.clone().map(key_restore::consent),
             start_revision: wanted.start_revision,
         };
         let request = OperationRequest {
@@ -199,13 +199,18 @@ impl Api {
         };
         let (file, request_id) = (self.key_names.clone(), wanted.request_id.clone());
         let operation = self.operations.start(&request, |progress| async move {
-            let result = Box::pin(restore.run(&mut ReadKeys::default(), &progress)).await;
-            let mut result = result.map_err(|error| OperationFailure::from(&error))?;
-            if let Err(error) = names::keep(&file, request_id, &result) {
+            let progress = ProgressReporter::new(move |message, done, total, unit| {
+                progress.report(message, done, total, unit);
+            });
+            let summary = restore.run(&mut ReadKeys::default(), &progress).await;
+            let summary = summary.map_err(|error| OperationFailure::from(&error))?;
+            if let Err(error) = names::keep(&file, request_id, &summary.keys) {
                 tracing::warn!(%error, "failed to save the names of the keys for druidctl");
             }
-            shorten(&mut result);
-            Ok(operation::Result::RestoreKeys(Box::new(result)))
+
+            Ok(operation::Result::RestoreKeys(Box::new(key_restore::result(
+                summary,
+            ))))
         });
         Ok(operation?)
     }

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, sync::Arc};
 
 use api::steward::ClusterMember;
+use etcd_backup::continuous::BackupHandle;
 use process_basics::metrics::Registry;
 use steward_proto::v1::{CreateSnapshotRequest, Operation};
 use tokio::sync::watch;
@@ -10,7 +11,6 @@ use tokio::sync::watch;
 use super::{AnonymousSnapshots, Checks, error::ApiError};
 use crate::{
     backup::{Mounts, OfflineSnapshots},
-    backup_handle::BackupHandle,
     bootstrap::source_check::SourceChecks,
     etcd::{Consistency, list_members},
     etcd_config::running::RunningConfig,

@@ -25,15 +25,14 @@ use steward_proto::v1::{DefragmentRequest, Operation, OperationState, operation:
 use tokio::sync::watch;
 
 pub(super) use self::problem::Problem;
+use etcd_backup::continuous::{Finality, NewestChain};
+
 use super::{
     Api,
     authorization::{DELTA_SNAPSHOT, FULL_SNAPSHOT},
     error::ApiError,
 };
-use crate::{
-    backup_handle::{Finality, NewestChain},
-    operations::{is_done, wait},
-};
+use crate::operations::{is_done, wait};
 
 pub(super) fn routes(api: Api) -> Router {
     Router::new()

@@ -24,7 +24,10 @@ use api::{
     v1alpha1::{Condition, ConditionStatus, EtcdMemberStatus, MemberRole, find_condition},
 };
 use bootstrap_decision::facts::VolumeContents;
-use etcd_backup::restore::{PinnedPlan, RestorePoint};
+use etcd_backup::{
+    etcd::{session::Session, target::OwnMember as _},
+    restore::{PinnedPlan, RestorePoint},
+};
 use etcd_storage::{auth::AuthState, validate::DatabaseSummary};
 use jiff::Timestamp;
 use process_basics::error_chain;
@@ -37,7 +40,7 @@ use tokio::time::timeout;
 
 use super::{Api, members};
 use crate::{
-    etcd::{self, Fault, hex_id, session::Session},
+    etcd::{self, Fault, hex_id},
     volume::recovery_mark,
 };
 

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use api::v1alpha1::{StoreProvider, StoreSpec};
+use etcd_backup::continuous::{
+    BackupDependencies, BackupHandle, BackupOwner, BackupSettings, Cluster, scratch,
+};
 use snapstore::SnapshotStore;
 
 use super::{Setup, stores, tasks::Tasks};
 use crate::{
-    backup::{BackupDependencies, BackupOwner, BackupSettings, OfflineSnapshots, scratch},
-    backup_handle::BackupHandle,
+    backup::{self, BackedUpMember, OfflineSnapshots},
     maintenance::{Maintenance, compactor::Compactor, scheduler::MaintenanceScheduler},
     member::MemberContext,
     operations::Operations,
@@ -84,25 +86,29 @@ fn spawn_backups(
     let settings = BackupSettings {
         etcd_uid: uid.filter(|uid| !uid.is_empty()),
         etcd: Some(context.cluster.qualified_name()),
-        mounts: Arc::clone(&setup.mounts),
+
         data_dir: Some(context.data_dir.clone()),
         ephemeral_storage_limit: scratch::pod_limit(
             setup.args.ephemeral_storage_limit,
             setup.args.scratch_size_limit,
         ),
-        ..BackupSettings::new(spec, setup.args.temp.clone())?
+        ..backup::settings(spec, setup.args.temp.clone())?
     };
     scratch::remove_leftovers(&settings.temp);
     let (owner, backups) = BackupOwner::new(BackupDependencies {
         store,
         secondary: stores::secondary(setup)?,
         settings,
-        etcd: (&context.connector).into(),
-        status: context.status.clone(),
-        kubernetes: Some(context.kubernetes.clone()),
-        metrics: context.metrics.clone(),
+        cluster: Cluster::Managed(Arc::new(BackedUpMember {
+            context: context.clone(),
+            mounts: Arc::clone(&setup.mounts),
+        })),
+        metrics: context.metrics.backups.clone(),
     });
-    let offline = owner.offline_snapshots(context);
+    let offline = OfflineSnapshots {
+        snapshots: owner.offline_snapshots(),
+        member: Arc::new(context),
+    };
     tasks.spawn("backups", owner.run(tasks.shutdown.clone()));
     Ok((backups, offline))
 }

@@ -16,6 +16,7 @@ use api::{
     steward::RestoreSourceConfig,
     v1alpha1::{BackupSpec, SecretReference, StoreSpec},
 };
+use etcd_backup::continuous::SecondaryStore;
 use process_basics::error_chain;
 use snapstore::{
     Encryption, Environment, SizeLimit, SnapshotStore, StoreConfig, StoreRole, manifest::Signing,
@@ -24,7 +25,7 @@ use tracing::warn;
 
 use super::Setup;
 use crate::{
-    backup::{Mounts, SecondaryStore},
+    backup::Mounts,
     bootstrap::{
         backup_source::{BackupSource, catalog_point},
         restore_source::RestoreSource,

@@ -2,28 +2,64 @@
 
 use std::{
     fs,
+    future::pending,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
-use api::{
-    schedule::CronSchedule,
-    v1alpha1::{BackupSpec, EtcdMemberStatus, MemberRole},
+use api::{schedule::CronSchedule, v1alpha1::BackupSpec};
+use async_trait::async_trait;
+use etcd_backup::{
+    continuous::{
+        BackupDependencies, BackupHandle, BackupMetrics, BackupOwner, Cluster, ClusterFacts, Member,
+        SnapshotMarks,
+    },
+    etcd::{Login, target::Target},
+    restore::Credentials,
 };
-use etcd_steward::{
-    backup::{BackupDependencies, BackupOwner, BackupSettings},
-    backup_handle::{BackupHandle, SnapshotMarks},
-    etcd::Connector,
-    member::Status,
-    metrics::Metrics,
-};
-use snapstore::{Provider, SnapshotKind, StoreConfig};
+use etcd_steward::{backup, etcd::Connector};
+use process_basics::metrics::Registry;
+use snapstore::{Provider, SnapshotKind, StoreConfig, lineage::Lineage};
 use testkit::etcd_server::Etcd;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
 use crate::common::program::{CommandOutput, finish, steward};
+
+/// A member that always leads, and reports to nobody.
+#[derive(Debug)]
+struct Leader(Connector);
+
+#[async_trait]
+impl Member for Leader {
+    fn etcd(&self) -> Target {
+        (&self.0).into()
+    }
+
+    fn cluster(&self) -> ClusterFacts {
+        let id = "00000000000000c1";
+        ClusterFacts {
+            id: Some(id.to_owned()),
+            lineage: Lineage::of(id, []),
+            ..ClusterFacts::default()
+        }
+    }
+
+    fn leads(&self) -> bool {
+        true
+    }
+
+    async fn until_leads(&self, leads: bool) {
+        if !leads {
+            pending::<()>().await;
+        }
+    }
+
+    fn restore_logins(&self) -> (Credentials, Vec<Login>) {
+        (self.0.login(), Vec::new())
+    }
+}
 
 /// Fields are dropped in order: the runtime last.
 pub(crate) struct Source {
@@ -52,12 +88,7 @@ impl Source {
                 .or_else(|| serde_json::from_str(r#"{"policy": "gzip"}"#).unwrap()),
             ..spec
         };
-        let status = Status::new(EtcdMemberStatus::default());
-        status.update(|status| {
-            status.role = Some(MemberRole::Leader);
-            // Snapshots are marked with it.
-            status.cluster_id = Some("00000000000000c1".to_owned());
-        });
+
         let connector = Connector {
             tls: PathBuf::new(),
             client_tls: PathBuf::new(),
@@ -72,11 +103,9 @@ impl Source {
         let (owner, backups) = BackupOwner::new(BackupDependencies {
             store: Arc::new(store_config.open_without_manifests().unwrap()),
             secondary: None,
-            settings: BackupSettings::new(&spec, store.with_extension("temp")).unwrap(),
-            etcd: (&connector).into(),
-            status,
-            kubernetes: None,
-            metrics: Metrics::new(&process_basics::metrics::Registry::default()),
+            settings: backup::settings(&spec, store.with_extension("temp")).unwrap(),
+            cluster: Cluster::Managed(Arc::new(Leader(connector))),
+            metrics: Registry::default().register(BackupMetrics::register),
         });
         runtime.spawn(owner.run(shutdown.clone()));
         let source = Self {

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use etcd_steward::etcd::hex_id;
+use etcd_backup::etcd::hex_id;
 use serde_json::json;
 use snapstore::{Compression, SnapshotKind, SnapshotName, manifest::SnapshotMetadata, retention};
 

@@ -14,7 +14,7 @@ mod transfers;
 use std::{mem, rc::Rc};
 
 use anyhow::Result;
-use etcd_steward::etcd::hex_id;
+use etcd_backup::etcd::hex_id;
 use snapstore::{MIN_REVISION_BUMP, SnapshotKind, timeline::Owner};
 use testkit::rng::Rng;
 

@@ -4,8 +4,10 @@
 use std::rc::Rc;
 
 use anyhow::{Context as _, Result, ensure};
-use etcd_backup::restore::{Purpose, Replaces, RestorePoint, Rules};
-use etcd_steward::etcd::hex_id;
+use etcd_backup::{
+    etcd::hex_id,
+    restore::{Purpose, Replaces, RestorePoint, Rules},
+};
 use testkit::rng::Rng;
 
 use crate::{

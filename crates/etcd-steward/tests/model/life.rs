@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use api::{v1alpha1::Etcd, voters};
-use etcd_backup::restore::{OnDamage, Purpose, Replaces, RestorePoint, Rules};
-use etcd_steward::etcd::hex_id;
+use etcd_backup::{
+    etcd::hex_id,
+    restore::{OnDamage, Purpose, Replaces, RestorePoint, Rules},
+};
 use serde_json::json;
 use snapstore::retention::{KeepFulls, Policy};
 use testkit::rng::Rng;

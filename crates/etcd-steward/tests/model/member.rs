@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, rc::Rc};
 
 use api::v1alpha1::{EtcdMemberStatus, ForeignVoter};
 use bootstrap_decision::facts::{Data, OwnVolume, VolumeContents};
-use etcd_steward::etcd::hex_id;
+use etcd_backup::etcd::hex_id;
 use etcd_storage::{auth::AuthState, cluster::Id, schema::StoredMember, validate::DataDir};
 use snapstore::lineage::Lineage;
 

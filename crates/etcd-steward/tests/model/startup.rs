@@ -13,8 +13,10 @@ use bootstrap_decision::{
         ClusterView, Facts, Members, OtherVoters, OwnMember, PeerVolume, Question, Records, StoredTimelines,
     },
 };
-use etcd_backup::restore::{MIN_REVISION_BUMP, Purpose, Replaces, Rules};
-use etcd_steward::etcd::hex_id;
+use etcd_backup::{
+    etcd::hex_id,
+    restore::{MIN_REVISION_BUMP, Purpose, Replaces, Rules},
+};
 use etcd_storage::auth::AuthState;
 use serde_json::json;
 use snapstore::lineage::Lineage;

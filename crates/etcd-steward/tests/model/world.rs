@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use api::{
     backup_access::BackupAccess,
-    v1alpha1::{BackupKey, BackupKeys, ChainIdentity, SignaturePolicy},
+    v1alpha1::{BackupKey, BackupKeys, ChainIdentity},
 };
 use etcd_backup::restore::{Credentials, Destination, Purpose, Replaces, Rules};
 use snapstore::retention::Policy;
@@ -95,7 +95,8 @@ impl Spec {
                 signing: Vec::new(),
             }),
             encrypts: !self.keys.is_empty(),
-            signatures: SignaturePolicy::IfPresent,
+            checks_signatures: true,
+            requires_signatures: false,
         })
     }
 }

@@ -3,7 +3,6 @@
 
 use api::{
     Namespaced,
-    backup_access::BackupAccess,
     v1alpha1::{
         AutomaticDefragmentation, BackupProof, ChainIdentity, Etcd, KnownRevision, MAX_TASK_INTENTS,
         Recovery, TaskIntent,
@@ -87,13 +86,13 @@ pub(crate) async fn set_defragmentation(
 
 /// The store in the Etcd's spec. A proof of any other store says nothing about the Etcd's backups.
 pub(crate) fn current_store(etcd: &Etcd) -> Option<String> {
-    BackupAccess::of(etcd).map(|access| access.store)
+    etcd.backup_access().map(|access| access.store)
 }
 
 /// The identity of the chain that a proof restores. If no steward has recorded a chain in the current store, the chain
 /// is assumed to need all keys.
 pub(crate) fn chain_in_store(etcd: &Etcd) -> Option<ChainIdentity> {
-    let access = BackupAccess::of(etcd)?;
+    let access = etcd.backup_access()?;
     let recorded = etcd.newest_chain().filter(|chain| chain.store == access.store);
     Some(recorded.cloned().unwrap_or_else(|| access.any_chain()))
 }
@@ -103,7 +102,9 @@ pub(crate) fn chain_in_store(etcd: &Etcd) -> Option<ChainIdentity> {
 /// A change of the store voids every verdict. A change of the keys voids one only if they don't open the proven chain,
 /// and never voids a failure: other keys don't repair the backups.
 pub(crate) fn is_outdated(proof: &BackupProof, etcd: &Etcd) -> bool {
-    let Some(access) = BackupAccess::of(etcd).filter(|access| proof.store.as_ref() == Some(&access.store))
+    let Some(access) = etcd
+        .backup_access()
+        .filter(|access| proof.store.as_ref() == Some(&access.store))
     else {
         return true;
     };

@@ -7,10 +7,7 @@
 
 use std::time::Duration;
 
-use api::{
-    backup_access::BackupAccess,
-    v1alpha1::{BackupSecrets, Etcd, EtcdOpsTask},
-};
+use api::v1alpha1::{BackupSecrets, Etcd, EtcdOpsTask};
 use jiff::SignedDuration;
 use kube::ResourceExt as _;
 use process_basics::clock;
@@ -58,7 +55,7 @@ pub(crate) fn snapshot_request(task: &EtcdOpsTask, etcd: &Etcd) -> CreateSnapsho
         .then(BackupSecrets::default);
     let secrets = read_for(task, etcd).or(without_secrets.as_ref());
     CreateSnapshotRequest {
-        store: BackupAccess::of(etcd).map_or_default(|access| access.store),
+        store: etcd.backup_access().map_or_default(|access| access.store),
         secrets: secrets.map_or_default(BackupSecrets::fingerprint),
         ..CreateSnapshotRequest::default()
     }

@@ -2,66 +2,47 @@
 
 use std::time::Duration;
 
-use process_basics::metrics::Registrar;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, histogram::Histogram},
     registry::Metric,
 };
 
+use super::Registrar;
+
 /// In seconds: from a small delta to a large full snapshot.
 const BUCKETS: [f64; 14] = [
     0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 180.0, 600.0, 1800.0, 3600.0,
 ];
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(super) struct KindLabel {
-    pub(super) kind: &'static str,
-}
-
 /// Label `succeeded`: `true` or `false`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(super) struct ResultLabel {
-    succeeded: &'static str,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(super) struct KindResultLabels {
-    kind: &'static str,
+pub struct ResultLabel {
     succeeded: &'static str,
 }
 
 impl ResultLabel {
-    pub(super) fn new(succeeded: bool) -> Self {
+    pub fn new(succeeded: bool) -> Self {
         Self {
             succeeded: result(succeeded),
         }
     }
 }
 
-impl KindResultLabels {
-    pub(super) fn new(kind: &'static str, succeeded: bool) -> Self {
-        Self {
-            kind,
-            succeeded: result(succeeded),
-        }
-    }
-}
-
-pub(super) fn result(succeeded: bool) -> &'static str {
+pub fn result(succeeded: bool) -> &'static str {
     if succeeded { "true" } else { "false" }
 }
 
 /// Histograms of seconds, one for each set of labels.
 #[derive(Debug, Clone)]
-pub(super) struct Durations<L>(Family<L, Histogram, fn() -> Histogram>);
+pub struct Durations<L>(Family<L, Histogram, fn() -> Histogram>);
 
 impl<L> Durations<L>
 where
     L: Clone + std::hash::Hash + Eq,
     Family<L, Histogram, fn() -> Histogram>: Metric,
 {
-    pub(super) fn register(registrar: &mut Registrar<'_>, name: &str, help: &str) -> Self {
+    pub fn register(registrar: &mut Registrar<'_>, name: &str, help: &str) -> Self {
         let new = || Histogram::new(BUCKETS);
         Self(register(
             registrar,
@@ -71,27 +52,22 @@ where
         ))
     }
 
-    pub(super) fn observe(&self, labels: &L, duration: Duration) {
+    pub fn observe(&self, labels: &L, duration: Duration) {
         self.0.get_or_create(labels).observe(duration.as_secs_f64());
     }
 
     /// Creates the series with zeros, so that the first observation shows as an increase.
-    pub(super) fn create(&self, labels: &L) {
+    pub fn create(&self, labels: &L) {
         drop(self.0.get_or_create(labels));
     }
 }
 
 /// Adds a metric to the registry, and returns it.
-pub(super) fn register<M: Metric + Clone>(
-    registrar: &mut Registrar<'_>,
-    name: &str,
-    help: &str,
-    metric: M,
-) -> M {
+pub fn register<M: Metric + Clone>(registrar: &mut Registrar<'_>, name: &str, help: &str, metric: M) -> M {
     registrar.register(name, help, metric.clone());
     metric
 }
 
-pub(super) fn signed(value: impl TryInto<i64>) -> i64 {
+pub fn signed(value: impl TryInto<i64>) -> i64 {
     value.try_into().unwrap_or(i64::MAX)
 }

@@ -9,8 +9,8 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use etcd_backup::etcd::{Consistency, list_members, revision};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client};
-use etcd_steward::etcd::{Consistency, list_members, revision};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use testkit::rig::{Rig, Setup};

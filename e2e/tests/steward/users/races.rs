@@ -6,11 +6,12 @@ use std::{path::PathBuf, sync::Arc};
 use anyhow::{Context as _, ensure};
 use api::steward::auth;
 use axum::{Router, extract::Request};
-use etcd_backup::keyspace;
-use etcd_client::Client;
-use etcd_steward::etcd::{
-    Connector, Consistency, list_members, revision, session::Session, user::StewardUser, watch::Watch,
+use etcd_backup::{
+    etcd::{Consistency, list_members, revision, session::Session, watch::Watch},
+    keyspace,
 };
+use etcd_client::Client;
+use etcd_steward::etcd::{Connector, user::StewardUser};
 use serde_json::json;
 use tempfile::TempDir;
 use testkit::{

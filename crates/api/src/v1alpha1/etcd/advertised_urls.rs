@@ -1,11 +1,12 @@
 //! URLs that members advertise beside, or instead of, their addresses in the Kubernetes cluster.
 
+use backup_basics::tolerant::null_as_default;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use super::{EtcdConfig, rules};
-use crate::{tolerant::null_as_default, v1alpha1::HttpUrl};
+use crate::v1alpha1::HttpUrl;
 
 /// Further URLs under which members are reached, for example through a load balancer.
 #[skip_serializing_none]

@@ -1,5 +1,6 @@
 //! `spec.backup`: how the cluster is backed up.
 
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::{
     api::core::v1::{EnvVar, ResourceRequirements, VolumeMount},
     apimachinery::pkg::api::resource::Quantity,
@@ -15,7 +16,6 @@ use crate::{
     open_enum::open_enum,
     schedule::CronSchedule,
     schema::{env, image, object_name, quantity, resources, volume_mounts},
-    tolerant::null_as_default,
     v1alpha1::{ProofSpec, SecretReference, StoreSpec},
 };
 

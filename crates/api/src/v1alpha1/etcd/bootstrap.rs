@@ -1,12 +1,13 @@
 //! Joining a running cluster instead of forming a new one.
 
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules;
-use crate::{tolerant::null_as_default, v1alpha1::HttpUrl};
+use crate::v1alpha1::HttpUrl;
 
 /// The running cluster that the members of this Etcd join. Its certificates must be trusted by this Etcd's
 /// own TLS settings and the other way round.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::{
     api::core::v1::{EnvVar, ResourceRequirements, VolumeMount},
     apimachinery::pkg::api::resource::Quantity,
@@ -20,7 +21,6 @@ use crate::{
     open_enum::open_enum,
     schedule::CronSchedule,
     schema::{annotations, env, image, labels, options, quantity, resources, volume_mounts},
-    tolerant::null_as_default,
     v1alpha1::SecretReference,
 };
 

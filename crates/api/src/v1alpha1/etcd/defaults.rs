@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use backup_basics::defaults;
 use k8s_openapi::{api::core::v1::ResourceRequirements, apimachinery::pkg::api::resource::Quantity};
 
 use super::{
@@ -257,7 +258,10 @@ impl BackupSpec {
 
     /// The schedule in a steward's configuration. For an Etcd, use [`Etcd::full_snapshot_schedule`].
     pub fn full_snapshot_schedule(&self) -> Result<Schedule, InvalidSchedule> {
-        schedule_or(self.full_snapshot_schedule.as_ref(), "0 */1 * * *")
+        schedule_or(
+            self.full_snapshot_schedule.as_ref(),
+            defaults::FULL_SNAPSHOT_SCHEDULE,
+        )
     }
 
     pub fn garbage_collection_policy(&self) -> GarbageCollectionPolicy {
@@ -272,7 +276,10 @@ impl BackupSpec {
     }
 
     pub fn garbage_collection_period(&self) -> Result<Duration, InvalidDuration> {
-        duration_or(self.garbage_collection_period.as_ref(), Duration::from_mins(1))
+        duration_or(
+            self.garbage_collection_period.as_ref(),
+            defaults::RETENTION_PERIOD,
+        )
     }
 
     /// Time between two copies to the second store.
@@ -286,13 +293,13 @@ impl BackupSpec {
 
     /// Time between periodic delta snapshots; `None` when they are off.
     pub fn delta_snapshot_period(&self) -> Result<Option<Duration>, InvalidDuration> {
-        let period = duration_or(self.delta_snapshot_period.as_ref(), Duration::from_secs(20))?;
+        let period = duration_or(self.delta_snapshot_period.as_ref(), defaults::DELTA_PERIOD)?;
         Ok((period >= Duration::from_secs(1)).then_some(period))
     }
 
     /// Bytes of changes that are held before a delta snapshot is taken ahead of time.
     pub fn delta_snapshot_memory_limit(&self) -> Result<u64, InvalidQuantity> {
-        let default = 100 * MIB;
+        let default = defaults::DELTA_MEMORY_LIMIT;
         let limit = quantity_or(self.delta_snapshot_memory_limit.as_ref(), default)?;
         Ok(if limit == 0 { default } else { limit })
     }
@@ -336,7 +343,7 @@ impl BackupSpec {
     }
 
     pub fn snapshot_timeout(&self) -> Result<Duration, InvalidDuration> {
-        duration_or(self.etcd_snapshot_timeout.as_ref(), Duration::from_mins(15))
+        duration_or(self.etcd_snapshot_timeout.as_ref(), defaults::SNAPSHOT_TIMEOUT)
     }
 }
 

@@ -4,15 +4,13 @@
 //! The schema has the fields nevertheless. The API server would drop them otherwise, and Druid would start members of its own
 //! on the same store.
 
+use backup_basics::tolerant::null_as_default;
 use kube::{KubeSchema, core::Rule};
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use super::EtcdSpec;
-use crate::{
-    duration::{GoDuration, is_duration},
-    tolerant::null_as_default,
-};
+use crate::duration::{GoDuration, is_duration};
 
 /// Members that something else runs.
 #[skip_serializing_none]

@@ -1,12 +1,13 @@
 //! `spec.networkPolicy`: who may connect to the ports that have no TLS.
 
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use super::EtcdConfig;
-use crate::{open_enum::open_enum, schema::network_peers, tolerant::null_as_default};
+use crate::{open_enum::open_enum, schema::network_peers};
 
 /// The NetworkPolicy that closes etcd's ports without TLS to other namespaces.
 #[skip_serializing_none]

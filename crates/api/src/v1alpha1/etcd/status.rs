@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::apimachinery::pkg::{
     api::resource::Quantity,
     apis::meta::v1::{LabelSelector, Time},
@@ -18,7 +19,6 @@ use super::{
 use crate::{
     open_enum::open_enum,
     schema::{embedded, quantity},
-    tolerant::null_as_default,
     v1alpha1::{
         BackupProof, BackupSecrets, Condition, EtcdMember, LastError, LastOperation, MemberRole,
         NewestBackups, condition::conditions,

@@ -1,5 +1,6 @@
 //! Certificates that the user brings, or leaves to Druid.
 
+use backup_basics::tolerant::null_as_default;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,7 +9,6 @@ use serde_with::skip_serializing_none;
 use super::rules;
 use crate::{
     schema::{hosts, object_name},
-    tolerant::null_as_default,
     v1alpha1::SecretReference,
 };
 

@@ -1,12 +1,13 @@
 //! Operations on a member's data: bootstrap, restoration, defragmentation, and mounts of a wrong volume.
 
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
 use reason_codes::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::{open_enum::open_enum, tolerant::null_as_default};
+use crate::open_enum::open_enum;
 
 /// What a member decided when it was started for the first time. Recorded before etcd is launched, so that a
 /// member that has begun is never taken for one that hasn't.

@@ -1,11 +1,12 @@
 //! The lifecycle state of a member, and its role in the cluster.
 
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::{open_enum::open_enum, tolerant::null_as_default};
+use crate::open_enum::open_enum;
 
 open_enum! {
     /// The role of a member in its cluster.

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use backup_basics::tolerant::{is_default, null_as_default};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::{
-    tolerant::{is_default, null_as_default},
-    v1alpha1::RestorePoint,
-};
+use crate::v1alpha1::RestorePoint;
 
 /// Writes keys or Kubernetes' objects from the backups into the running cluster, in many transactions. It deletes no
 /// key, unless `exact` is set. Without `consent` the cluster isn't changed: the task only says what it would write.

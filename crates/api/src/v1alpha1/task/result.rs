@@ -1,15 +1,13 @@
 //! Results of tasks, one type for each operation.
 
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use super::{RecoverySource, RestoreKeysResult, RestorePlan, RewindResult};
-use crate::{
-    tolerant::null_as_default,
-    v1alpha1::{KnownRevision, SnapshotInfo, VerifyBackupsResult},
-};
+use crate::v1alpha1::{KnownRevision, SnapshotInfo, VerifyBackupsResult};
 
 /// The result of a task: at most one field is set, that of the task's type.
 #[skip_serializing_none]

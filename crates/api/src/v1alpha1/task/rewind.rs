@@ -1,12 +1,13 @@
 //! The settings and the result of a task that takes a running cluster back to an earlier state.
 
+use backup_basics::tolerant::null_as_default;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use crate::{tolerant::null_as_default, v1alpha1::RestorePoint};
+use crate::v1alpha1::RestorePoint;
 
 /// Takes a running cluster back to a state in its backups. Without `consent` the cluster isn't changed: the task only
 /// checks that the state can be restored, and says what would be lost.

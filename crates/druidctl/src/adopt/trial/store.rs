@@ -1,8 +1,8 @@
 //! Tries the Etcd's stores with the steward's program, in the trial's pod.
 
 use api::{steward::flags::store_flags, v1alpha1::StoreSpec};
+use plain_text::counted;
 use serde::Deserialize;
-use terminal::counted;
 
 use super::{Findings, account};
 use crate::{

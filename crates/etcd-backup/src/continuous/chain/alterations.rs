@@ -6,9 +6,9 @@ use std::collections::HashMap;
 use snapstore::{Listing, SnapshotName, StoredSnapshot};
 use tracing::warn;
 
-use crate::{
-    backup::findings::verified::VerifiedSnapshots,
-    backup_handle::{BackupError, NewestChain},
+use crate::continuous::{
+    findings::verified::VerifiedSnapshots,
+    handle::{BackupError, NewestChain},
 };
 
 /// A difference counts only in so many listings in a row, because a single listing may predate the snapshot.
@@ -18,7 +18,7 @@ type ListedSnapshots<'a> = HashMap<&'a SnapshotName, &'a StoredSnapshot>;
 
 /// Counts the consecutive listings that differ from the chain.
 #[derive(Debug, Default)]
-pub(in crate::backup) struct Alterations {
+pub(in crate::continuous) struct Alterations {
     /// The listings that lacked an end of the chain: its full snapshot, or its last delta.
     without_end: u32,
     /// For each snapshot, the listings in which it was missing or had another size.
@@ -28,7 +28,7 @@ pub(in crate::backup) struct Alterations {
 impl Alterations {
     /// Fails if an end of the chain is gone, because no delta can continue the chain then. Any other confirmed
     /// difference requests a verification, once for each snapshot.
-    pub(in crate::backup) fn check(
+    pub(in crate::continuous) fn check(
         &mut self,
         chain: &NewestChain,
         listing: &Listing,
@@ -42,7 +42,7 @@ impl Alterations {
     }
 
     /// Whether the last listing has shown a difference that the next one has to confirm.
-    pub(in crate::backup) fn is_unconfirmed(&self) -> bool {
+    pub(in crate::continuous) fn is_unconfirmed(&self) -> bool {
         self.without_end > 0
             || self
                 .by_snapshot

@@ -19,11 +19,6 @@
 //! put, so the result is `Other`. If etcd had compacted revision 140, the result would be `Unproven`.
 
 use base64_simd::STANDARD as BASE64;
-use etcd_backup::{
-    delta,
-    restore::MIN_REVISION_BUMP,
-    snapshot::{ManifestError, checked_metadata},
-};
 use etcd_client::GetOptions;
 use etcd_storage::delta::Event;
 use process_basics::error_chain;
@@ -35,14 +30,16 @@ use snapstore::{
 
 use super::full_presence;
 use crate::{
-    backup::context::BackupContext,
-    backup_handle::BackupError,
+    continuous::{context::BackupContext, handle::BackupError},
+    delta,
     etcd::{self, EtcdError, Fault, session::Session, target::Target, watch::has_deletion},
+    restore::MIN_REVISION_BUMP,
+    snapshot::{ManifestError, checked_metadata},
 };
 
 /// Whether a chain matches this cluster's history. The strings give the evidence, for messages to users.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::backup) enum Continuity {
+pub(in crate::continuous) enum Continuity {
     /// The chain was taken of this cluster, and may be continued.
     Own,
     /// The chain is of another cluster, or its content differs from this cluster's history.
@@ -53,7 +50,7 @@ pub(in crate::backup) enum Continuity {
 
 /// Why a snapshot wasn't read.
 #[derive(Debug)]
-pub(in crate::backup) enum ReadError {
+pub(in crate::continuous) enum ReadError {
     /// The snapshot can't be used, and a retry won't help. The string names the snapshot and the cause.
     Unusable(String),
     /// Another try may succeed.
@@ -77,7 +74,7 @@ impl From<EtcdError> for ReadError {
 }
 
 /// Turns the error of an unusable snapshot into `None`, and passes other errors on.
-pub(in crate::backup) fn usable<T>(read: Result<T, ReadError>) -> Result<Option<T>, BackupError> {
+pub(in crate::continuous) fn usable<T>(read: Result<T, ReadError>) -> Result<Option<T>, BackupError> {
     match read {
         Ok(read) => Ok(Some(read)),
         Err(ReadError::Unusable(_)) => Ok(None),
@@ -86,7 +83,7 @@ pub(in crate::backup) fn usable<T>(read: Result<T, ReadError>) -> Result<Option<
 }
 
 /// Checks the chain that begins with `full` and ends with `newest`. Fails only if the store or etcd fails.
-pub(in crate::backup) async fn check(
+pub(in crate::continuous) async fn check(
     context: &BackupContext,
     full: &StoredSnapshot,
     newest: &StoredSnapshot,
@@ -230,7 +227,7 @@ fn by_last_event(happened: Option<bool>, name: &SnapshotName) -> Continuity {
 }
 
 /// Whether the last event of a delta happened in this cluster; `None` if etcd has compacted it.
-pub(in crate::backup) async fn last_event_happened(
+pub(in crate::continuous) async fn last_event_happened(
     context: &BackupContext,
     delta: &StoredSnapshot,
 ) -> Result<Option<bool>, ReadError> {
@@ -250,7 +247,7 @@ async fn read_last_event(context: &BackupContext, delta: &StoredSnapshot) -> Res
 
 /// Whether `full` ends with the same event as `other`, a snapshot that ends at the same revision. If `other` is known
 /// to be this cluster's, this proves the same of `full`, even after etcd has compacted the revision.
-pub(in crate::backup) async fn ends_with_same_event(
+pub(in crate::continuous) async fn ends_with_same_event(
     context: &BackupContext,
     full: &StoredSnapshot,
     other: &StoredSnapshot,

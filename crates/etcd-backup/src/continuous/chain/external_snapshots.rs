@@ -7,13 +7,13 @@ use snapstore::{Listing, SnapshotKind, SnapshotName, StoredSnapshot};
 use tracing::{info, warn};
 
 use super::continuity::{self, Continuity};
-use crate::{
-    backup::context::BackupContext,
-    backup_handle::{BackupError, BackupState},
+use crate::continuous::{
+    context::BackupContext,
+    handle::{BackupError, BackupState},
 };
 
 #[derive(Debug, Default)]
-pub(in crate::backup) struct ExternalSnapshots {
+pub(in crate::continuous) struct ExternalSnapshots {
     /// Full snapshots that were checked and can't be used.
     rejected: HashSet<SnapshotName>,
 }
@@ -21,7 +21,7 @@ pub(in crate::backup) struct ExternalSnapshots {
 impl ExternalSnapshots {
     /// Returns the newest full snapshot that is newer than the owner's, and provably of this cluster. The caller must
     /// have read the listing's manifests into `context.manifests`.
-    pub(in crate::backup) async fn newest(
+    pub(in crate::continuous) async fn newest(
         &mut self,
         context: &BackupContext,
         listing: &Listing,
@@ -99,7 +99,7 @@ async fn check_continuity(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{backup::testing::stored, backup_handle::NewestChain};
+    use crate::continuous::{handle::NewestChain, testing::stored};
 
     const OWN: &str = "Full-00000000-00000005-1700000000";
     const COMPACTED: &str = "Full-00000000-00000020-1700000100";

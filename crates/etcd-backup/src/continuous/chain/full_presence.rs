@@ -22,20 +22,20 @@ use snapstore::{ErrorKind, SnapshotKind, SnapshotName, StoredSnapshot};
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::{backup::context::BackupContext, backup_handle::BackupError};
+use crate::continuous::{context::BackupContext, handle::BackupError};
 
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout of one read, and also the time for which its result is trusted. It is a quarter of the delta period,
 /// within limits, because a delta may have to wait for two reads.
-pub(in crate::backup) fn answer_timeout(context: &BackupContext) -> Duration {
+pub(in crate::continuous) fn answer_timeout(context: &BackupContext) -> Duration {
     let period = context.settings.delta_period;
     period.map_or(MAX_TIMEOUT, |period| (period / 4).clamp(MIN_TIMEOUT, MAX_TIMEOUT))
 }
 
 /// Fails if the newest full snapshot [`is_missing`], or if the store can't be listed to confirm its absence.
-pub(in crate::backup) async fn check_newest(context: &BackupContext) -> Result<(), BackupError> {
+pub(in crate::continuous) async fn check_newest(context: &BackupContext) -> Result<(), BackupError> {
     let newest_full = || context.state().chain.full;
     let Some(full) = newest_full() else {
         return Ok(());
@@ -51,7 +51,7 @@ pub(in crate::backup) async fn check_newest(context: &BackupContext) -> Result<(
 ///
 /// Fails if the store can't be listed between the reads, because a proxy answers 404 to everything while the store
 /// behind it is down.
-pub(in crate::backup) async fn is_missing(
+pub(in crate::continuous) async fn is_missing(
     context: &BackupContext,
     full: &StoredSnapshot,
 ) -> Result<bool, BackupError> {
@@ -66,7 +66,7 @@ pub(in crate::backup) async fn is_missing(
 /// Whether the store lists a full snapshot to which a restore may apply this cluster's deltas. Its manifest must name
 /// this cluster, or it must be among `unattributed`: the full snapshots of no known cluster that were there when the
 /// owner started.
-pub(in crate::backup) async fn lists_usable_full(
+pub(in crate::continuous) async fn lists_usable_full(
     context: &BackupContext,
     unattributed: &[SnapshotName],
 ) -> Result<bool, snapstore::Error> {

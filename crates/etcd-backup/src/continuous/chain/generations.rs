@@ -20,10 +20,6 @@
 
 use std::{cmp::Reverse, error::Error};
 
-use etcd_backup::{
-    keys::{self, Query, Selection},
-    restore::{Backups, OnDamage, Purpose, Refusal, Rules},
-};
 use jiff::Timestamp;
 use process_basics::error_chain;
 use snapstore::{
@@ -36,25 +32,27 @@ use tracing::info;
 
 use super::continuity::{self, Continuity};
 use crate::{
-    backup::{
+    continuous::{
         context::BackupContext,
         findings::precedence::{ClusterBackups, recent_age},
+        handle::{BackupError, NewestChain},
         scratch,
     },
-    backup_handle::{BackupError, NewestChain},
     etcd::{Fault, answer::Answer, session::Session},
+    keys::{self, Query, Selection},
+    restore::{Backups, OnDamage, Purpose, Refusal, Rules},
     stored_state::{self, ComparisonError},
 };
 
 /// How a steward looks for the timeline of its etcd.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::backup) struct Search<'a> {
+pub(in crate::continuous) struct Search<'a> {
     /// The cluster ID that etcd reports.
-    pub(in crate::backup) cluster: u64,
+    pub(in crate::continuous) cluster: u64,
     /// The timeline that this steward has found last.
-    pub(in crate::backup) followed: Option<&'a str>,
+    pub(in crate::continuous) followed: Option<&'a str>,
     /// Whether to compare all keys, which reads the chain. The last event suffices for a steward that only stands by.
-    pub(in crate::backup) compares_keys: bool,
+    pub(in crate::continuous) compares_keys: bool,
 }
 
 /// The timeline to which the next snapshot belongs.
@@ -68,7 +66,7 @@ struct Found {
 }
 
 /// Finds the timeline of etcd, and makes it that of the backups. Returns its newest chain.
-pub(in crate::backup) async fn enter(
+pub(in crate::continuous) async fn enter(
     context: &BackupContext,
     search: Search<'_>,
 ) -> Result<NewestChain, BackupError> {
@@ -209,9 +207,9 @@ async fn compare_keys(context: &BackupContext, listing: Listing) -> Result<Conti
 }
 
 fn set_timeline(context: &BackupContext, lineage: &Lineage) {
-    context.status.update(|status| {
-        status.cluster_id = lineage.cluster().map(str::to_owned);
-        status.lineage = lineage.clone().into();
+    context.update_state(|state| {
+        state.found.id = lineage.cluster().map(str::to_owned);
+        state.found.lineage = lineage.clone();
     });
 }
 

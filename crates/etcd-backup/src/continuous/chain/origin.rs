@@ -6,25 +6,23 @@
 //! revisions, somebody has restored it, and has chosen that state. Otherwise it was founded empty, and the record states that
 //! the keys of `a` were lost.
 
-use bootstrap_decision::facts::recorded_lineage;
-use etcd_backup::key_counts::KeyCountReader;
 use jiff::Timestamp;
 use process_basics::error_chain;
 use snapstore::timeline::{Owner, Record, was_restored};
 use tracing::warn;
 
 use crate::{
-    backup::context::BackupContext,
-    backup_handle::BackupError,
+    continuous::{context::BackupContext, handle::BackupError},
     etcd::{answer::Answer, session::Session},
+    key_counts::KeyCountReader,
 };
 
 /// The timeline that a steward followed before, and until when it saw that cluster run with all its writes stored.
-pub(in crate::backup) type Watched = Option<(String, Timestamp)>;
+pub(in crate::continuous) type Watched = Option<(String, Timestamp)>;
 
 /// The draft of the record for the timeline that the context is in. Reads the last chain of the replaced timeline, unless the
 /// store already states how this one began, or etcd was restored.
-pub(in crate::backup) async fn find(
+pub(in crate::continuous) async fn find(
     context: &BackupContext,
     answer: &Answer,
     owner: Owner,
@@ -34,7 +32,7 @@ pub(in crate::backup) async fn find(
     let draft = Record {
         id: context.cluster_id().ok_or(BackupError::ClusterIdUnknown)?,
         owner,
-        lineage: context.status.read(recorded_lineage),
+        lineage: context.facts().lineage,
         chosen: was_restored(answer.raft_index, answer.revision),
         ..Record::default()
     };

@@ -1,4 +1,4 @@
-//! Finds the deltas that another steward adds to this timeline, for stewards that take [turns](crate::backup::turns).
+//! Finds the deltas that another steward adds to this timeline, for stewards that take [turns](crate::continuous::turns).
 
 use std::cmp::Reverse;
 
@@ -6,14 +6,11 @@ use jiff::Timestamp;
 use snapstore::{SnapshotKind, SnapshotName};
 use tracing::debug;
 
-use crate::{
-    backup::{context::BackupContext, fence::Fence},
-    backup_handle::BackupError,
-};
+use crate::continuous::{context::BackupContext, fence::Fence, handle::BackupError};
 
 /// Fails with `Overtaken` if another steward is ahead of this owner. A store that can't be listed stops no delta: two owners
 /// cost only requests, and none would lose writes.
-pub(in crate::backup) async fn check_none_is_ahead(
+pub(in crate::continuous) async fn check_none_is_ahead(
     context: &BackupContext,
     fence: &Fence,
 ) -> Result<(), BackupError> {
@@ -32,7 +29,7 @@ pub(in crate::backup) async fn check_none_is_ahead(
 
 /// The last delta of this timeline that is ahead of `known`, if the cluster is at revision `current`. Only deltas that were
 /// taken after `since` count: older ones may lie beyond a gap, or be of an earlier timeline.
-pub(in crate::backup) async fn newest_ahead_of(
+pub(in crate::continuous) async fn newest_ahead_of(
     context: &BackupContext,
     known: &SnapshotName,
     since: Timestamp,

@@ -18,7 +18,7 @@ use super::precedence::ClusterBackups;
 
 /// Clones share the claims. The keys are the IDs of timelines, because a restore begins a new one while the process runs.
 #[derive(Debug, Clone, Default)]
-pub(in crate::backup) struct PrefixClaims {
+pub(in crate::continuous) struct PrefixClaims {
     own: Arc<Mutex<HashMap<String, Claim>>>,
     /// The newest snapshot of each timeline in the store, and when this steward has first seen it.
     sightings: Arc<Mutex<HashMap<String, (String, Instant)>>>,
@@ -36,12 +36,12 @@ struct Claim {
 
 impl PrefixClaims {
     /// `None` before [`Self::claim`] was called for the timeline.
-    pub(in crate::backup) fn record(&self, id: &str) -> Option<Arc<Record>> {
+    pub(in crate::continuous) fn record(&self, id: &str) -> Option<Arc<Record>> {
         Some(Arc::clone(&self.own.lock().get(id)?.record))
     }
 
     /// The later timelines that the next full snapshot has to name.
-    pub(in crate::backup) fn outlived(&self, id: &str) -> BTreeSet<String> {
+    pub(in crate::continuous) fn outlived(&self, id: &str) -> BTreeSet<String> {
         self.own
             .lock()
             .get(id)
@@ -50,12 +50,12 @@ impl PrefixClaims {
 
     /// Withdraws the claim of a cluster that has stored nothing. If it begins later, it must not seem to have run beside the
     /// cluster that had precedence, or it would never count as its replacement.
-    pub(in crate::backup) fn withdraw(&self, id: &str) {
+    pub(in crate::continuous) fn withdraw(&self, id: &str) {
         self.own.lock().remove(id);
     }
 
     /// Completes the `draft` of this timeline's record, given `all` timelines of the listing.
-    pub(in crate::backup) fn claim(&self, draft: Record, all: &[Timeline], listing: &Listing) {
+    pub(in crate::continuous) fn claim(&self, draft: Record, all: &[Timeline], listing: &Listing) {
         let mut record = draft.placed(all, Timestamp::now());
         let listed: Vec<_> = listing
             .records
@@ -94,7 +94,7 @@ impl PrefixClaims {
     }
 
     /// Stores the timeline's record, unless the store has it, and ends the unfinished copies into the store.
-    pub(in crate::backup) async fn store_record(
+    pub(in crate::continuous) async fn store_record(
         &self,
         store: &SnapshotStore,
         id: &str,
@@ -120,7 +120,7 @@ impl PrefixClaims {
     }
 
     /// Sets for how long this steward has seen no new snapshot of each cluster. That holds even if a clock was wrong.
-    pub(in crate::backup) fn note_silence(&self, clusters: &mut [ClusterBackups]) {
+    pub(in crate::continuous) fn note_silence(&self, clusters: &mut [ClusterBackups]) {
         let mut sightings = self.sightings.lock();
         let earlier = std::mem::take(&mut *sightings);
         for cluster in clusters {
@@ -137,7 +137,7 @@ impl PrefixClaims {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::testing::{cluster_backups, local_store, recorded, second, timeline};
+    use crate::continuous::testing::{cluster_backups, local_store, recorded, second, timeline};
 
     fn draft(id: &str) -> Record {
         Record {

@@ -10,16 +10,16 @@ const SIMULTANEOUS: Duration = Duration::from_secs(1);
 
 /// The last listing of one store, and when it has arrived. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(in crate::backup) struct SharedListing(Arc<Mutex<Option<(Listing, Instant)>>>);
+pub(in crate::continuous) struct SharedListing(Arc<Mutex<Option<(Listing, Instant)>>>);
 
 impl SharedListing {
     /// A listing that begins after this call.
-    pub(in crate::backup) async fn fresh(&self, store: &SnapshotStore) -> Result<Listing> {
+    pub(in crate::continuous) async fn fresh(&self, store: &SnapshotStore) -> Result<Listing> {
         self.unless(store, |_, _| false).await
     }
 
     /// A listing of this moment, which has the `newest` snapshot unless the store has lost that.
-    pub(in crate::backup) async fn current(
+    pub(in crate::continuous) async fn current(
         &self,
         store: &SnapshotStore,
         newest: Option<&StoredSnapshot>,
@@ -33,7 +33,7 @@ impl SharedListing {
     }
 
     /// The last listing, of any age.
-    pub(in crate::backup) async fn last(&self, store: &SnapshotStore) -> Result<Listing> {
+    pub(in crate::continuous) async fn last(&self, store: &SnapshotStore) -> Result<Listing> {
         self.unless(store, |_, _| true).await
     }
 

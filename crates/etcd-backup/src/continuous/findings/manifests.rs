@@ -16,11 +16,11 @@ use super::precedence::ClusterBackups;
 
 /// The index of one store. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(in crate::backup) struct SharedManifests(Arc<Mutex<ManifestIndex>>);
+pub(in crate::continuous) struct SharedManifests(Arc<Mutex<ManifestIndex>>);
 
 impl SharedManifests {
     /// Returns a [refreshed](ManifestIndex::refresh) index that no other task changes.
-    pub(in crate::backup) async fn refreshed(
+    pub(in crate::continuous) async fn refreshed(
         &self,
         store: &SnapshotStore,
         listing: &Listing,
@@ -32,7 +32,10 @@ impl SharedManifests {
     }
 
     /// Lists the whole store, and returns the listing with a refreshed index.
-    pub(in crate::backup) async fn list(&self, store: &SnapshotStore) -> Result<(Listing, ManifestIndex)> {
+    pub(in crate::continuous) async fn list(
+        &self,
+        store: &SnapshotStore,
+    ) -> Result<(Listing, ManifestIndex)> {
         let listing = store.list().await?;
         self.retain_listed(&listing);
         let manifests = self.refreshed(store, &listing).await?;
@@ -40,7 +43,7 @@ impl SharedManifests {
     }
 
     /// See [`ManifestIndex::look_up`].
-    pub(in crate::backup) async fn look_up(
+    pub(in crate::continuous) async fn look_up(
         &self,
         store: &SnapshotStore,
         snapshots: &[StoredSnapshot],
@@ -64,7 +67,7 @@ impl SharedManifests {
 
     /// Reads as many manifests as are needed to tell this cluster's snapshots from others. The manifests of deltas are
     /// read only if the listing has a snapshot of another cluster, or an unattributed one.
-    pub(in crate::backup) async fn look_up_listing(
+    pub(in crate::continuous) async fn look_up_listing(
         &self,
         store: &SnapshotStore,
         listing: &Listing,
@@ -83,22 +86,22 @@ impl SharedManifests {
         Ok(())
     }
 
-    pub(in crate::backup) fn retain_listed(&self, listing: &Listing) {
+    pub(in crate::continuous) fn retain_listed(&self, listing: &Listing) {
         self.0.lock().retain_listed(listing);
     }
 
     /// See [`ManifestIndex::assume`].
-    pub(in crate::backup) fn assume(&self, name: &SnapshotName, own: &Timeline) {
+    pub(in crate::continuous) fn assume(&self, name: &SnapshotName, own: &Timeline) {
         self.0.lock().assume(name, own);
     }
 
     /// See [`ManifestIndex::timeline_of`].
-    pub(in crate::backup) fn timeline_of(&self, name: &SnapshotName) -> Option<Timeline> {
+    pub(in crate::continuous) fn timeline_of(&self, name: &SnapshotName) -> Option<Timeline> {
         self.0.lock().timeline_of(name).cloned()
     }
 
     /// See [`ManifestIndex::is_unattributed`].
-    pub(in crate::backup) fn is_unattributed(&self, name: &SnapshotName) -> bool {
+    pub(in crate::continuous) fn is_unattributed(&self, name: &SnapshotName) -> bool {
         self.0.lock().is_unattributed(name)
     }
 
@@ -120,12 +123,12 @@ impl SharedManifests {
     }
 
     /// Like [`Self::timelines`], but a forged manifest doesn't count. A steward signs what it derives from these.
-    pub(in crate::backup) fn trusted_timelines(&self, listing: &Listing) -> Vec<Timeline> {
+    pub(in crate::continuous) fn trusted_timelines(&self, listing: &Listing) -> Vec<Timeline> {
         self.0.lock().timelines(listing)
     }
 
     /// Groups the listed snapshots by timeline. Those that name none are left out.
-    pub(in crate::backup) fn clusters(&self, listing: &Listing) -> Vec<ClusterBackups> {
+    pub(in crate::continuous) fn clusters(&self, listing: &Listing) -> Vec<ClusterBackups> {
         let (timelines, index) = (self.timelines(listing), self.0.lock());
         let with_snapshots = |timeline: Timeline| {
             let is_own = |stored: &&StoredSnapshot| index.cluster_of(&stored.name) == Some(&timeline.id);
@@ -136,7 +139,7 @@ impl SharedManifests {
     }
 
     /// Like [`Self::without_others`], but also removes the unattributed snapshots from before the cluster began.
-    pub(in crate::backup) fn only_of(&self, listing: Listing, own: &Timeline) -> Listing {
+    pub(in crate::continuous) fn only_of(&self, listing: Listing, own: &Timeline) -> Listing {
         let mut listing = self.without_others(listing, &own.id);
         let is_earlier = |name: &SnapshotName| name.created_on < own.since && self.is_unattributed(name);
         listing.snapshots.retain(|stored| !is_earlier(&stored.name));
@@ -144,7 +147,7 @@ impl SharedManifests {
     }
 
     /// Removes the snapshots and records of other clusters from a listing. Snapshots of unknown origin stay.
-    pub(in crate::backup) fn without_others(&self, mut listing: Listing, own_cluster: &str) -> Listing {
+    pub(in crate::continuous) fn without_others(&self, mut listing: Listing, own_cluster: &str) -> Listing {
         listing
             .snapshots
             .retain(|stored| !self.is_of_other_cluster(&stored.name, own_cluster));
@@ -156,7 +159,7 @@ impl SharedManifests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::testing::{local_store, stored};
+    use crate::continuous::testing::{local_store, stored};
 
     #[tokio::test]
     async fn the_index_is_only_copied_for_new_snapshots() {

@@ -32,7 +32,7 @@ const MAX_RECENT_AGE: Duration = Duration::from_mins(10);
 
 /// How another cluster relates to this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::backup) enum Relation {
+pub(in crate::continuous) enum Relation {
     /// An earlier cluster of the same Etcd, from which this one was restored.
     Predecessor,
     /// A later cluster of the same Etcd.
@@ -47,7 +47,7 @@ pub(in crate::backup) enum Relation {
 ///
 /// Only a cluster of the same Etcd can be a predecessor. A cluster of another Etcd may still run, even if `own` was
 /// restored from its backups.
-pub(in crate::backup) fn relation(own: &Timeline, other: &Timeline) -> Relation {
+pub(in crate::continuous) fn relation(own: &Timeline, other: &Timeline) -> Relation {
     match own.is_of_same_etcd(other) {
         true if own.replaces(other) || (own.came_after(other) && !other.replaces(own)) => {
             Relation::Predecessor
@@ -60,22 +60,22 @@ pub(in crate::backup) fn relation(own: &Timeline, other: &Timeline) -> Relation 
 
 /// The snapshots of one cluster below the prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::backup) struct ClusterBackups {
-    pub(in crate::backup) timeline: Timeline,
+pub(in crate::continuous) struct ClusterBackups {
+    pub(in crate::continuous) timeline: Timeline,
     /// When the first and the newest snapshot were stored, by the store's clock.
-    pub(in crate::backup) first_stored: Timestamp,
-    pub(in crate::backup) newest_stored: Timestamp,
-    pub(in crate::backup) newest_name: String,
+    pub(in crate::continuous) first_stored: Timestamp,
+    pub(in crate::continuous) newest_stored: Timestamp,
+    pub(in crate::continuous) newest_name: String,
     /// For how long this steward has watched the store without seeing a new snapshot of the cluster.
-    pub(in crate::backup) silent_for: Duration,
+    pub(in crate::continuous) silent_for: Duration,
     /// Whether the cluster has announced its end. This is filled in only while this member's cluster has no snapshots
     /// here, and is the default otherwise.
-    pub(in crate::backup) ending: Ending,
+    pub(in crate::continuous) ending: Ending,
 }
 
 impl ClusterBackups {
     /// `None` without `snapshots`.
-    pub(in crate::backup) fn new(timeline: Timeline, snapshots: &[&StoredSnapshot]) -> Option<Self> {
+    pub(in crate::continuous) fn new(timeline: Timeline, snapshots: &[&StoredSnapshot]) -> Option<Self> {
         let newest = snapshots.iter().max_by_key(|stored| stored.stored_at())?;
         Some(Self {
             timeline,
@@ -88,7 +88,7 @@ impl ClusterBackups {
     }
 
     /// Whether the cluster has taken a snapshot so recently that it must be assumed to exist. Its clock may have been ahead.
-    pub(in crate::backup) fn has_stored_recently(&self, delta_period: Duration, now: Timestamp) -> bool {
+    pub(in crate::continuous) fn has_stored_recently(&self, delta_period: Duration, now: Timestamp) -> bool {
         self.silent_for < recent_age(delta_period)
             && is_recent(self.timeline.until.min(self.newest_stored), delta_period, now)
     }
@@ -109,7 +109,7 @@ impl ClusterBackups {
 
 /// The cluster for which this one has to stop its backups, if any. `timeline` describes this cluster, and `own` its
 /// snapshots below the prefix.
-pub(in crate::backup) fn must_yield_to<'a>(
+pub(in crate::continuous) fn must_yield_to<'a>(
     timeline: &Timeline,
     own: Option<&ClusterBackups>,
     others: &'a [ClusterBackups],
@@ -151,19 +151,19 @@ fn is_foreign(own: &Timeline, other: &Timeline, all: &[ClusterBackups]) -> bool 
 }
 
 /// Whether a snapshot was taken so recently that its cluster must be assumed to exist.
-pub(in crate::backup) fn is_recent(taken: Timestamp, delta_period: Duration, now: Timestamp) -> bool {
+pub(in crate::continuous) fn is_recent(taken: Timestamp, delta_period: Duration, now: Timestamp) -> bool {
     now.duration_since(taken)
         < SignedDuration::try_from(recent_age(delta_period)).unwrap_or(SignedDuration::MAX)
 }
 
 /// For so long a snapshot [is recent](is_recent).
-pub(in crate::backup) fn recent_age(delta_period: Duration) -> Duration {
+pub(in crate::continuous) fn recent_age(delta_period: Duration) -> Duration {
     (2 * delta_period).min(MAX_RECENT_AGE)
 }
 
 /// Finds a later cluster of another Etcd that can't tell that this one is alive, because no full snapshot of this
 /// one names it yet.
-pub(in crate::backup) fn find_unaware<'a>(
+pub(in crate::continuous) fn find_unaware<'a>(
     timeline: &Timeline,
     own: Option<&ClusterBackups>,
     others: &'a [ClusterBackups],
@@ -181,7 +181,7 @@ mod tests {
     use snapstore::timeline::{Fork, Record};
 
     use super::*;
-    use crate::backup::testing::{cluster_backups, recorded, second, timeline};
+    use crate::continuous::testing::{cluster_backups, recorded, second, timeline};
 
     #[test]
     fn exactly_one_of_two_clusters_stops() {

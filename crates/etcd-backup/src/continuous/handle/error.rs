@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use etcd_backup::full::{FullError, StoreAhead};
-use etcd_launcher::files::is_out_of_space;
 use etcd_storage::delta;
+use file_system::space::is_out_of_space;
 use process_basics::{HasReason, Retry};
 use reason_codes::Reason;
 
-use crate::etcd::{EtcdError, endpoints::NoMember};
+use crate::{
+    etcd::{EtcdError, endpoints::NoMember},
+    full::{FullError, StoreAhead},
+};
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {

@@ -1,9 +1,11 @@
 //! What the backup owner knows about the backups.
 
+use backup_basics::ChainIdentity;
 use etcd_storage::auth::AuthState;
 use snapstore::{Listing, SnapshotKind, SnapshotName, StoredSnapshot, timeline::Record};
 
 use super::failures::{BackupFailure, BackupFailures};
+use crate::continuous::facts::ClusterFacts;
 
 #[derive(Debug, Clone, Default)]
 pub struct BackupState {
@@ -12,6 +14,10 @@ pub struct BackupState {
     /// When it has last become that.
     pub owned_since: jiff::Timestamp,
     pub chain: NewestChain,
+    /// Where the chain is, and which keys it needs. `None` for a steward that runs alone.
+    pub identity: Option<ChainIdentity>,
+    /// The store has everything that was written before this time.
+    pub covered_until: Option<jiff::Timestamp>,
     /// The revision up to which the cluster's data is stored.
     pub last_stored_revision: i64,
     /// Last known revision of the cluster.
@@ -30,6 +36,8 @@ pub struct BackupState {
     pub own_full_auth: Option<(SnapshotName, AuthState)>,
     /// The state of authentication as etcd has last told it, for a steward that has no data directory to read it from.
     pub told_auth: Option<AuthState>,
+    /// For a cluster that Druid doesn't run: what the steward has found out about it.
+    pub found: ClusterFacts,
     /// For a cluster that Druid doesn't run: its members and how it began, as the draft of its timeline's record.
     pub origin: Record,
     /// A full snapshot whose chain couldn't be compared with etcd's keys, and why. No delta may continue that chain.

@@ -1,15 +1,11 @@
 //! Metrics of the backup owner: how far the backups are behind the cluster.
 
 use jiff::Timestamp;
-use process_basics::metrics::Registrar;
+use process_basics::metrics::{Registrar, families::register};
 use prometheus_client::metrics::{family::Family, gauge::Gauge};
 use snapstore::SnapshotKind;
 
-use super::{
-    Metrics,
-    families::{KindLabel, register},
-    optional::OptionalGauge,
-};
+use super::{BackupMetrics, KindLabel, optional::OptionalGauge};
 
 #[derive(Debug, Clone)]
 pub(super) struct CoverageMetrics {
@@ -61,7 +57,7 @@ impl CoverageMetrics {
         metrics
     }
 
-    /// See [`Metrics::reset_backups`].
+    /// See [`BackupMetrics::reset`].
     pub(super) fn reset(&self) {
         for gauge in [&self.owner, &self.uncovered, &self.watch_behind] {
             gauge.set(0);
@@ -78,7 +74,7 @@ impl CoverageMetrics {
     }
 }
 
-impl Metrics {
+impl BackupMetrics {
     /// Sets the number of revisions that no snapshot has, and when there were none.
     pub fn set_uncovered(&self, revisions: i64, covered_until: Option<Timestamp>) {
         self.coverage.uncovered.set(revisions);

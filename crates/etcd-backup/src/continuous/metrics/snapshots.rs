@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use process_basics::metrics::Registrar;
+use process_basics::metrics::{
+    Registrar,
+    families::{Durations, register},
+};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, gauge::Gauge},
@@ -10,10 +13,7 @@ use prometheus_client::{
 use reason_codes::Reason;
 use snapstore::SnapshotKind;
 
-use super::{
-    Metrics,
-    families::{Durations, KindResultLabels, register},
-};
+use super::{BackupMetrics, KindResultLabels};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ErrorLabel {
@@ -84,7 +84,7 @@ impl SnapshotMetrics {
         metrics
     }
 
-    /// See [`Metrics::reset_backups`].
+    /// See [`BackupMetrics::reset`].
     pub(super) fn reset(&self) {
         self.full_failing.set(0);
         self.chain_verified.set(0);
@@ -92,7 +92,7 @@ impl SnapshotMetrics {
     }
 }
 
-impl Metrics {
+impl BackupMetrics {
     /// Observes how long a snapshot took, whether it was stored or not.
     pub fn snapshot_ended(&self, kind: SnapshotKind, stored: bool, duration: Duration) {
         self.snapshots

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use process_basics::metrics::Registrar;
+use process_basics::metrics::{
+    Registrar,
+    families::{Durations, ResultLabel, register, signed},
+};
 use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge};
 use snapstore::{SnapshotKind, SnapshotName, StoredSnapshot, retention::RetentionSummary};
 
-use super::{
-    Metrics,
-    families::{Durations, KindLabel, KindResultLabels, ResultLabel, register, signed},
-    optional::OptionalGauge,
-};
+use super::{BackupMetrics, KindLabel, KindResultLabels, optional::OptionalGauge};
 
 /// Label `kind` of the parts of a multipart upload, as in etcd-backup-restore.
 const CHUNK: &str = "Chunk";
@@ -92,7 +91,7 @@ impl StoreMetrics {
         metrics
     }
 
-    /// See [`Metrics::reset_backups`].
+    /// See [`BackupMetrics::reset`].
     pub(super) fn reset(&self) {
         for gauge in [&self.locked, &self.deltas, &self.delta_revisions] {
             gauge.set(0);
@@ -103,7 +102,7 @@ impl StoreMetrics {
     }
 }
 
-impl Metrics {
+impl BackupMetrics {
     /// `name` is the newest stored snapshot of its kind.
     pub fn snapshot_stored(&self, name: &SnapshotName) {
         let label = KindLabel {

@@ -12,13 +12,11 @@ use tokio::{sync::mpsc, time::timeout};
 use tracing::{debug, info};
 
 use super::{PrefixClusters, UNATTRIBUTED_CLUSTER, describe};
-use crate::{
-    backup::{
-        chain::{alterations::Alterations, external_snapshots::ExternalSnapshots},
-        context::BackupContext,
-        findings::precedence::find_unaware,
-    },
-    backup_handle::BackupError,
+use crate::continuous::{
+    chain::{alterations::Alterations, external_snapshots::ExternalSnapshots},
+    context::BackupContext,
+    findings::precedence::find_unaware,
+    handle::BackupError,
 };
 
 /// How long the watch waits for a full snapshot that it has requested. The upload goes on after the timeout.
@@ -31,7 +29,7 @@ const MAX_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Runs until the backup owner has to start again, and returns the cause. Newer full snapshots of this cluster that
 /// something else has stored are sent to `found`.
-pub(in crate::backup) async fn run(
+pub(in crate::continuous) async fn run(
     context: &BackupContext,
     found: mpsc::Sender<StoredSnapshot>,
 ) -> BackupError {

@@ -10,7 +10,7 @@ use std::{
 
 use tracing::warn;
 
-use crate::backup::delta::{Delta, DeltaContent, SpilledFile};
+use crate::continuous::delta::{Delta, DeltaContent, SpilledFile};
 
 /// The limit of compressed bytes in memory, including the delta that is being stored.
 const MAX_MEMORY_BYTES: u64 = 16 << 20;
@@ -126,7 +126,7 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::backup::chunked_buffer::ChunkedBuffer;
+    use crate::continuous::chunked_buffer::ChunkedBuffer;
 
     fn delta(start: i64, last: i64, bytes: usize) -> Delta {
         let mut buffer = ChunkedBuffer::default();

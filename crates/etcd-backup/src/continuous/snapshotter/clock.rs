@@ -91,7 +91,7 @@ async fn probe(session: &Session) -> Result<(i64, Timestamp), EtcdError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::testing::second;
+    use crate::continuous::testing::second;
 
     /// Otherwise a restore to a time during an outage of the store, or during a stall, would return an older state.
     #[test]

@@ -17,8 +17,7 @@ use tracing::debug;
 
 use super::{clock::EventClock, next_delta::NextDelta};
 use crate::{
-    backup::delta::Delta,
-    backup_handle::BackupError,
+    continuous::{delta::Delta, handle::BackupError},
     etcd::{
         CALL_TIMEOUT, EtcdError, call,
         session::Session,

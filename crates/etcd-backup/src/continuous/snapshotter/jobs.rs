@@ -12,9 +12,9 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::{Instrument as _, Span};
 
-use crate::{
-    backup::upload::{ReadBack, UploadResult},
-    backup_handle::{BackupError, Finality, SnapshotMarks, SnapshotRequest},
+use crate::continuous::{
+    handle::{BackupError, Finality, SnapshotMarks, SnapshotRequest},
+    upload::{ReadBack, UploadResult},
 };
 
 const FIRST_FULL_RETRY: Duration = Duration::from_secs(1);

@@ -14,12 +14,10 @@ use etcd_storage::{
 };
 use jiff::Timestamp;
 
-use crate::{
-    backup::{
-        chunked_buffer::ChunkedBuffer,
-        delta::{Delta, DeltaContent},
-    },
-    backup_handle::BackupError,
+use crate::continuous::{
+    chunked_buffer::ChunkedBuffer,
+    delta::{Delta, DeltaContent},
+    handle::BackupError,
 };
 
 pub(super) struct NextDelta {

@@ -21,16 +21,9 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use api::v1alpha1::MemberSnapshots;
-use etcd_backup::{
-    delta::{MAX_EVENT_KEY_BYTES, last_event, manifest_event},
-    full::{self, FullError, StoreAhead},
-};
 use etcd_storage::{auth::AuthState, delta::Event, validate::StoredDatabase};
-use futures::future::{join, join_all};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use process_basics::error_chain;
 use snapstore::{
     Body, SnapshotKind, SnapshotName, StoredSnapshot,
     manifest::{LastEvent, SnapshotMetadata},
@@ -40,111 +33,85 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
-use tracing::{info, warn};
+use tracing::info;
 
-use super::{
-    complete_until,
-    next_delta::NextDelta,
-    own_chain::without_unrestorable,
-    status::{oldest_full_time_for, snapshot_info},
-};
+use super::{complete_until, next_delta::NextDelta, own_chain::without_unrestorable};
 use crate::{
-    backup::{
+    continuous::{
         context::BackupContext,
         delta::Delta,
         fence::Fence,
         final_request,
+        handle::{BackupError, NewestChain, SnapshotMarks},
+        member::Report,
         prefix::PrefixClusters,
         scratch, secondary,
         settings::BackupSettings,
-        upload::{ReadBack, Upload, upload},
+        upload::{ReadBack, Upload, identify, upload},
     },
-    backup_handle::{BackupError, NewestChain, SnapshotMarks},
-    etcd::hex_id,
-    member::{MemberContext, rewind, whole_seconds},
+    delta::{MAX_EVENT_KEY_BYTES, last_event, manifest_event},
+    full::{self, FullError, StoreAhead},
 };
 
 /// The timeout for storing the last writes. A store that doesn't answer delays the next pod by this time.
 const LAST_WRITES_TIMEOUT: Duration = Duration::from_secs(8);
 const MANIFEST_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+#[derive(Debug)]
+pub struct StoppedEtcd {
+    /// The locked database, which etcd has closed cleanly, and which is of the cluster that is backed up.
+    pub database: Arc<StoredDatabase>,
+    /// Whether a new full snapshot must not let retention delete the older backups.
+    pub needs_older_backups: bool,
+}
+
 /// Takes snapshots without a running etcd, whether this member has led or not.
 #[derive(Debug, Clone)]
 pub struct OfflineSnapshots {
     context: Arc<BackupContext>,
-    member: Arc<MemberContext>,
 }
 
 impl OfflineSnapshots {
-    pub(in crate::backup) fn new(context: BackupContext, member: MemberContext) -> Self {
+    pub(in crate::continuous) fn new(context: BackupContext) -> Self {
         Self {
             context: Arc::new(context),
-            member: Arc::new(member),
         }
     }
 
-    /// Takes the last snapshot of a cluster while etcd is held, or stopped for a rewind.
-    /// The caller has made sure that no other member has newer data.
-    pub async fn take_final(&self, marks: SnapshotMarks) -> Result<StoredSnapshot, BackupError> {
-        let take = async {
-            let database = self.database()?;
+    /// Takes a full snapshot. The caller has made sure that no other member has newer data.
+    pub fn take_full(
+        &self,
+        etcd: StoppedEtcd,
+        marks: SnapshotMarks,
+    ) -> BoxFuture<'_, Result<StoredSnapshot, BackupError>> {
+        let take = async move {
             let chain = self.newest_chain().await?;
-            let (stored, cluster) = (chain.last_revision(), database.revision);
+            let (stored, cluster) = (chain.last_revision(), etcd.database.revision);
             if stored > cluster {
                 return Err(StoreAhead { stored, cluster }.into());
             }
-            self.store_full(database, &chain, marks).await
+            self.store_full(etcd, &chain, marks).await
         };
-        let backups = self.context.handle();
-        let released = join(self.member.etcd.released(), rewind::released(&self.member));
-        let stored = tokio::select! {
-            taken = Box::pin(take) => taken,
-            error = backups.failure(SnapshotKind::Full, Instant::now()) => Err(error),
-            _ = released => Err(BackupError::Abandoned("etcd is starting again")),
-        }?;
-        if !marks.is_final() {
-            // This is the snapshot before a rewind. Clients are waiting, so the copy to the second store is left to the
-            // next backup owner.
-            return Ok(stored);
-        }
-        tokio::select! {
-            () = Box::pin(secondary::copy_before_hibernation(&self.context)) => {}
-            () = self.member.etcd.released() => return Err(BackupError::Abandoned("etcd is starting again")),
-        }
-        // The pod is deleted next, and the conditions of a hibernated Etcd are judged by this record.
-        if let Err(error) = Box::pin(self.member.kubernetes.report_now(&self.context.status)).await {
-            warn!(error = error_chain(&error), "failed to record the final snapshot");
-        }
-        Ok(stored)
+        Box::pin(async move {
+            let backups = self.context.handle();
+            tokio::select! {
+                taken = Box::pin(take) => taken,
+                error = backups.failure(SnapshotKind::Full, Instant::now()) => Err(error),
+            }
+        })
     }
 
-    /// Stores the writes that the backups lack when the pod ends. This is possible because the kubelet stops the
-    /// steward after etcd. Does nothing while another member still runs.
-    pub async fn store_last_writes(&self) {
-        let Ok(database) = self.database() else { return };
-        let urls = self.member.other_members().flat_map(|other| &other.client_urls);
-        let others = join_all(urls.map(|url| self.member.connector.is_listening(url))).await;
-        if others.contains(&true) {
-            return;
-        }
-        let stored = timeout(LAST_WRITES_TIMEOUT, Box::pin(self.continue_chain(database))).await;
-        if let Err(error) = stored.unwrap_or(Err(BackupError::Timeout(LAST_WRITES_TIMEOUT))) {
-            warn!(
-                error = error_chain(&error),
-                "failed to back up the last writes after etcd had stopped, so they may exist only on the \
-                 volume"
-            );
-        }
+    /// Copies to the second store once more, before no steward runs any longer. A failure is only reported.
+    pub fn copy_before_hibernation(&self) -> BoxFuture<'_, ()> {
+        Box::pin(secondary::copy_before_hibernation(&self.context))
     }
 
-    /// Opens and locks the database. Fails unless etcd has closed it cleanly, and it is of this cluster.
-    fn database(&self) -> Result<Arc<StoredDatabase>, BackupError> {
-        let database = self.member.closed_database().map_err(FullError::Database)?;
-        let database = database.ok_or(BackupError::Abandoned("etcd hasn't closed its database cleanly"))?;
-        if database.cluster_id.map(|id| hex_id(id.0)) != self.context.cluster_id() {
-            return Err(BackupError::Abandoned("the database belongs to another cluster"));
-        }
-        Ok(Arc::new(database))
+    /// Stores the writes that the backups lack.
+    pub fn store_last_writes(&self, etcd: StoppedEtcd) -> BoxFuture<'_, Result<(), BackupError>> {
+        Box::pin(async move {
+            let stored = timeout(LAST_WRITES_TIMEOUT, Box::pin(self.continue_chain(etcd))).await;
+            stored.unwrap_or(Err(BackupError::Timeout(LAST_WRITES_TIMEOUT)))
+        })
     }
 
     /// Reads the newest chain from the store. Fails if another cluster has precedence below the prefix.
@@ -182,9 +149,9 @@ impl OfflineSnapshots {
 
     /// Stores a delta with the revisions that the chain lacks, and a full snapshot if it lacks a change of users or
     /// roles.
-    async fn continue_chain(&self, database: Arc<StoredDatabase>) -> Result<(), BackupError> {
+    async fn continue_chain(&self, etcd: StoppedEtcd) -> Result<(), BackupError> {
         const NO_CHAIN: &str = "the store has no full snapshot of this cluster";
-        let context = &self.context;
+        let (context, database) = (&self.context, &etcd.database);
         let chain = self.settled_chain().await?;
         let full = chain.full.as_ref().ok_or(BackupError::Abandoned(NO_CHAIN))?;
         let base = context
@@ -205,13 +172,12 @@ impl OfflineSnapshots {
                 }
                 None => base.last_event.clone(),
             };
-            self.store_delta(&database, chain.newest().unwrap_or(full), end)
+            self.store_delta(database, chain.newest().unwrap_or(full), end)
                 .await?;
         }
         let stored_auth = base.stored_auth().unwrap_or(AuthState::INITIAL);
         if database.revision >= chain.last_revision() && context.auth_state() > Some(stored_auth) {
-            self.store_full(database, &chain, SnapshotMarks::default())
-                .await?;
+            self.store_full(etcd, &chain, SnapshotMarks::default()).await?;
         }
         Ok(())
     }
@@ -246,14 +212,15 @@ impl OfflineSnapshots {
 
     async fn store_full(
         &self,
-        database: Arc<StoredDatabase>,
+        StoppedEtcd {
+            database,
+            needs_older_backups,
+        }: StoppedEtcd,
         chain: &NewestChain,
         marks: SnapshotMarks,
     ) -> Result<StoredSnapshot, BackupError> {
         let (context, settings) = (&self.context, &self.context.settings);
-        // A rewind that fails needs the older backups for its next attempt. Retention keeps them as long as the newer
-        // full snapshot doesn't state its number of keys.
-        let may_replace_older = !rewind::is_stopped(&self.member);
+
         let limit = scratch::limit(settings);
         let spooled = full::read(Arc::clone(&database), settings.compression, &settings.temp, limit).await?;
         let newest = chain.full.as_ref().map(|full| full.name.created_on);
@@ -263,7 +230,8 @@ impl OfflineSnapshots {
         let object = Upload {
             name: name.with_final(marks.is_final()),
             metadata: SnapshotMetadata {
-                keys: spooled.summary.keys.filter(|_| may_replace_older),
+                // Retention keeps the older backups as long as the newer full snapshot doesn't state its number of keys.
+                keys: spooled.summary.keys.filter(|_| !needs_older_backups),
                 scheduled: Some(false),
                 fewer_keys_accepted: marks.accepts_fewer_keys,
                 database_sha256: Some(spooled.summary.sha256.to_string()),
@@ -276,19 +244,10 @@ impl OfflineSnapshots {
         let body = || async { Ok(Body::from_file(path).await?) };
         let fence = Fence::Stopped(database);
         let uploading = Box::pin(upload(context, &fence, object, body));
-        let (stored, identity) = settings.mounts.identify(uploading).await?;
+        let (stored, identity) = identify(context, uploading).await?;
         info!(name = %stored.name, "stored a snapshot of the stopped etcd");
-        context.status.update(|status| {
-            let oldest_full_time = oldest_full_time_for(identity.as_ref(), &status.snapshots);
-            status.snapshots = MemberSnapshots {
-                chain: identity,
-                last_full: Some(snapshot_info(&stored)),
-                uncovered_revisions: Some(0),
-                covered_until: Some(Time(whole_seconds(Timestamp::now()))),
-                oldest_full_time,
-                ..MemberSnapshots::default()
-            };
-        });
+        context.update_state(|state| state.identity.clone_from(&identity));
+        context.tell_member(Report::StoredOffline(&stored.name, identity));
         Ok(stored)
     }
 }

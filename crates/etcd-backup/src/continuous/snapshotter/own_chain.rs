@@ -18,26 +18,24 @@
 
 use std::sync::Arc;
 
-use api::v1alpha1::{BackupKeys, EtcdMemberStatus, Restoration, RestorationStatus, RestorationType};
-use etcd_backup::{
-    full::StoreAhead,
-    restore::{Backups, Purpose, Rules},
-};
+use backup_basics::BackupKeys;
 use etcd_storage::chain::{self, SnapshotKind, SnapshotRef};
 use process_basics::error_chain;
 use reason_codes::Reason;
 use snapstore::{Extent, Listing, SnapshotName, StoredSnapshot};
 use tracing::warn;
 
-use super::signing_switch;
 use crate::{
-    backup::{
+    continuous::{
         chain::continuity::{self, Continuity},
         context::BackupContext,
+        facts::Restoration,
         final_request,
+        handle::{BackupError, NewestChain},
         prefix::PrefixClusters,
     },
-    backup_handle::{BackupError, NewestChain},
+    full::StoreAhead,
+    restore::{Backups, Purpose, Rules},
 };
 
 /// What the store already has of this cluster.
@@ -67,9 +65,9 @@ impl OwnChain {
         let newest = NewestChain::new(&listing);
         let clusters = PrefixClusters::read(context, &listing).await?;
         let is_same_etcd = is_of_same_etcd(context, &newest);
-        let covered_by_restore = context.status.read(|status| {
-            let database = || restored_from_database(status, &newest).filter(|_| is_same_etcd);
-            restored_from_chain(status, &newest).or_else(database)
+        let covered_by_restore = context.facts().restoration.and_then(|last| {
+            let database = || restored_from_database(&last, &newest).filter(|_| is_same_etcd);
+            restored_from_chain(&last, &newest).or_else(database)
         });
         clusters.check_precedence(context)?;
         clusters.check_recent_unattributed(context, &listing).await?;
@@ -129,9 +127,11 @@ async fn continuable_chain(
         ),
     };
     let note = format!("{why}; Druid takes a new full snapshot instead of adding deltas to those backups");
-    let is_expected = is_of_replaced_cluster(context, full)
-        || (reason == Reason::HistoryUnproven
-            && Box::pin(signing_switch::has_ended_chain(context, full)).await);
+    let is_expected = match context.member() {
+        _ if is_of_replaced_cluster(context, full) => true,
+        Some(member) if reason == Reason::HistoryUnproven => member.has_switched_signing(&full.name).await,
+        _ => false,
+    };
     if is_expected {
         context.report_expected(reason, &note).await;
     } else {
@@ -151,7 +151,10 @@ fn is_of_replaced_cluster(context: &BackupContext, full: &StoredSnapshot) -> boo
 /// to report in its status that they do. A transient error counts as yes, because verification checks the same a moment
 /// later.
 async fn opens_with_pod_keys(context: &BackupContext, chain: &NewestChain) -> bool {
-    let keys = context.settings.mounts.secrets().keys;
+    let keys = context
+        .access()
+        .and_then(|access| access.keys)
+        .unwrap_or_default();
     if keys == BackupKeys::default() {
         return true;
     }
@@ -224,27 +227,23 @@ fn snapshot_ref(delta: &StoredSnapshot) -> SnapshotRef {
 
 /// The cluster's first revision, if it was restored from exactly this chain, up to its end. The chain then has the
 /// cluster's data at that revision, although the restore may have raised the number.
-fn restored_from_chain(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
-    let last = completed_restoration(status)?;
+fn restored_from_chain(last: &Restoration, chain: &NewestChain) -> Option<i64> {
     let full = chain.full.as_ref()?.name.to_string();
-    let is_newest = last.snapshot.as_ref() == Some(&full) && last.revision == Some(chain.last_revision());
+    let is_newest = last.has_succeeded
+        && last.snapshot.as_ref() == Some(&full)
+        && last.revision == Some(chain.last_revision());
     last.raised_to.or(last.revision).filter(|_| is_newest)
 }
 
 /// The revision that counts as stored if the cluster was restored from a member's database that was ahead of the chain.
 /// It is the cluster's first revision, minus the number of revisions that the chain lacks, so that exactly those are
 /// reported as uncovered.
-fn restored_from_database(status: &EtcdMemberStatus, chain: &NewestChain) -> Option<i64> {
-    let last = completed_restoration(status).filter(|last| last.snapshot.is_none())?;
-    let revision = last.revision?;
+fn restored_from_database(last: &Restoration, chain: &NewestChain) -> Option<i64> {
+    let revision = last
+        .revision
+        .filter(|_| last.has_succeeded && last.snapshot.is_none())?;
     let unstored = revision - chain.last_revision();
     (chain.full.is_some() && unstored > 0).then(|| last.raised_to.unwrap_or(revision) - unstored)
-}
-
-/// The restore that has made this cluster, once it has succeeded.
-fn completed_restoration(status: &EtcdMemberStatus) -> Option<&Restoration> {
-    let last = status.restoration_of_cluster()?;
-    (last.status == RestorationStatus::Success && last.type_ == RestorationType::FromSnapshot).then_some(last)
 }
 
 /// Whether the manifest of the full snapshot names this cluster's Etcd.
@@ -260,7 +259,7 @@ fn is_of_same_etcd(context: &BackupContext, chain: &NewestChain) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::testing;
+    use crate::continuous::testing;
 
     fn stored(name: &str, has_manifest: bool) -> StoredSnapshot {
         let snapshot = testing::stored(name);
@@ -306,56 +305,33 @@ mod tests {
             deltas: vec![testing::stored("Incr-00000006-00000011-1700000010.gz")],
         };
         // An empty `snapshot` means that the cluster was restored from a member's database.
-        let status = |status: RestorationStatus, snapshot: &str, revision, raised_to| EtcdMemberStatus {
-            cluster_id: Some("restored".to_owned()),
-            last_restoration: Some(Restoration {
-                replaced_cluster_ids: Vec::new(),
-                recovery_uid: None,
-                type_: RestorationType::FromSnapshot,
-                status,
-                reason: None,
-                message: None,
-                start_time: None,
-                end_time: None,
-                snapshot: (!snapshot.is_empty()).then(|| snapshot.to_owned()),
-                snapshot_sha256: None,
-                deltas: None,
-                covered_until: None,
-                cluster_id: Some("restored".to_owned()),
-                revision: Some(revision),
-                raised_to,
-                keys: None,
-            }),
-            ..EtcdMemberStatus::default()
+        let status = |has_succeeded, snapshot: &str, revision, raised_to| Restoration {
+            has_succeeded,
+            snapshot: (!snapshot.is_empty()).then(|| snapshot.to_owned()),
+            revision: Some(revision),
+            raised_to,
+            ..Restoration::default()
         };
-        let (success, failed) = (RestorationStatus::Success, RestorationStatus::Failed);
-        let in_later_cluster = EtcdMemberStatus {
-            cluster_id: Some("later".to_owned()),
-            ..status(success.clone(), "", 14, None)
-        };
+        let (success, failed) = (true, false);
         for (status, expected) in [
-            (in_later_cluster, None),
-            (status(success.clone(), "", 14, None), Some(11)),
-            (
-                status(success.clone(), "", 14, Some(1_000_000_014)),
-                Some(1_000_000_011),
-            ),
+            (status(success, "", 14, None), Some(11)),
+            (status(success, "", 14, Some(1_000_000_014)), Some(1_000_000_011)),
             // This cluster has stored backups since.
-            (status(success.clone(), "", 11, None), None),
-            (status(success.clone(), "", 7, Some(11)), None),
-            (status(success.clone(), FULL, 14, None), None),
-            (status(failed.clone(), "", 14, None), None),
+            (status(success, "", 11, None), None),
+            (status(success, "", 7, Some(11)), None),
+            (status(success, FULL, 14, None), None),
+            (status(failed, "", 14, None), None),
         ] {
             assert_eq!(restored_from_database(&status, &chain), expected);
         }
         for (status, expected) in [
-            (EtcdMemberStatus::default(), None),
+            (Restoration::default(), None),
             (
-                status(success.clone(), FULL, 11, Some(1_000_000_011)),
+                status(success, FULL, 11, Some(1_000_000_011)),
                 Some(1_000_000_011),
             ),
-            (status(success.clone(), FULL, 11, None), Some(11)),
-            (status(success.clone(), FULL, 10, Some(1_000_000_010)), None),
+            (status(success, FULL, 11, None), Some(11)),
+            (status(success, FULL, 10, Some(1_000_000_010)), None),
             (
                 status(success, "Full-00000000-00000005-1700000001.gz", 11, None),
                 None,

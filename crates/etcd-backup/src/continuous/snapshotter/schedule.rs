@@ -7,7 +7,7 @@ use process_basics::backoff::{catch_up_delay, until};
 use snapstore::StoredSnapshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::backup::settings::BackupSettings;
+use crate::continuous::settings::BackupSettings;
 
 /// How often the cluster's revision is read if there are no periodic deltas.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
@@ -27,7 +27,7 @@ pub(super) enum Due {
 
 #[derive(Debug)]
 pub(super) struct Schedule {
-    fulls: api::schedule::Schedule,
+    fulls: user_input::schedule::Schedule,
     next_full: Option<Timestamp>,
     interval: Duration,
     next_check: Instant,
@@ -87,7 +87,7 @@ async fn sleep_until_time(time: Option<Timestamp>) {
 
 /// The next time of the schedule, or a random time soon if a full snapshot was missed.
 fn first_full(
-    schedule: &api::schedule::Schedule,
+    schedule: &user_input::schedule::Schedule,
     newest: Option<&StoredSnapshot>,
     now: Timestamp,
 ) -> Option<Timestamp> {
@@ -101,17 +101,16 @@ fn first_full(
 
 #[cfg(test)]
 mod tests {
-    use api::schedule::CronSchedule;
     use jiff::SignedDuration;
 
     use super::*;
-    use crate::backup::testing::{second, stored};
+    use crate::continuous::testing::{second, stored};
 
     #[tokio::test]
     async fn a_clock_that_was_ahead_delays_no_full_snapshot() {
         let ahead = Timestamp::now() + SignedDuration::from_hours(48);
         let mut schedule = Schedule {
-            fulls: CronSchedule::new("0 * * * *").parse().unwrap(),
+            fulls: "0 * * * *".parse().unwrap(),
             next_full: Some(ahead),
             interval: CHECK_INTERVAL,
             next_check: Instant::now(),
@@ -124,7 +123,7 @@ mod tests {
 
     #[test]
     fn missed_full_snapshots_are_spread_wider_after_a_longer_outage() {
-        let hourly = CronSchedule::new("0 * * * *").parse().unwrap();
+        let hourly = "0 * * * *".parse().unwrap();
         // A full hour.
         let taken = 1_700_002_800;
         let newest = stored(&format!("Full-00000000-00000007-{taken}"));

@@ -3,18 +3,16 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use api::{
-    quantity,
-    v1alpha1::{ChainIdentity, MemberSnapshots, SnapshotInfo},
-};
+use backup_basics::ChainIdentity;
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use process_basics::clock::whole_seconds;
 use snapstore::{SnapshotKind, StoredSnapshot};
 use tracing::info;
 
-use crate::{
-    backup::{context::BackupContext, upload::Uploaded},
-    member::whole_seconds,
+use crate::continuous::{
+    context::BackupContext,
+    member::{Coverage, Report},
+    upload::Uploaded,
 };
 
 #[derive(Debug)]
@@ -40,7 +38,7 @@ impl SnapshotStatus {
         }
         let mut this = Self {
             context: context.clone(),
-            identity: context.settings.mounts.primary().map(|access| access.any_chain()),
+            identity: context.access().map(|access| access.any_chain()),
             // A listing lacks the uncompressed sizes, so the stored sizes stand in for them.
             delta_sizes: chain
                 .deltas
@@ -76,14 +74,7 @@ impl SnapshotStatus {
         self.newest_as_of = self.newest_as_of.max(Some(*as_of));
         if is_newest {
             self.add_keys(identity.as_ref());
-            let info = SnapshotInfo {
-                size: Some(quantity::from_bytes(*size)),
-                ..snapshot_info(snapshot)
-            };
-            self.context.status.update(|status| match kind {
-                SnapshotKind::Full => status.snapshots.last_full = Some(info),
-                SnapshotKind::Delta => status.snapshots.last_delta = Some(info),
-            });
+            self.context.tell_member(Report::Stored(&snapshot.name, *size));
         }
         self.report();
         self.context.report_success(kind).await;
@@ -97,14 +88,14 @@ impl SnapshotStatus {
         );
         self.context.metrics.snapshot_stored(&full.name);
         self.begin_chain(full);
-        let access = self.context.settings.mounts.primary();
+        let access = self.context.access();
         self.add_keys(access.map(|access| access.any_chain()).as_ref());
         self.report();
     }
 
     /// Whether the pod's Secrets don't open the newest chain, but would open a new one.
     pub(super) fn needs_new_chain(&self) -> bool {
-        let access = self.context.settings.mounts.primary();
+        let access = self.context.access();
         self.identity.as_ref().zip(access).is_some_and(|(chain, access)| {
             access.opens(chain).is_err() && access.opens(&access.new_snapshot()).is_ok()
         })
@@ -168,94 +159,18 @@ impl SnapshotStatus {
         let is_full_behind = full.is_none_or(|full| full.name.last_revision < state.current_revision);
         self.context.metrics.set_full_required(is_full_behind);
         self.context.metrics.set_deltas(&state.chain.deltas);
-        let covered_until = self.covered_until.map(|time| Time(whole_seconds(time)));
-        let delta_size = quantity::from_bytes(self.delta_sizes.values().sum());
-        self.context.status.update(|status| {
-            let snapshots = &mut status.snapshots;
-            snapshots.oldest_full_time = oldest_full_time_for(self.identity.as_ref(), snapshots);
-            snapshots.chain.clone_from(&self.identity);
-            snapshots.uncovered_revisions = Some(uncovered);
-            snapshots.covered_until = covered_until;
-            snapshots.accumulated_delta_size = Some(delta_size);
-            refresh(&mut snapshots.last_full, state.chain.full.as_ref());
-            refresh(&mut snapshots.last_delta, state.chain.deltas.last());
+        let covered_until = self.covered_until.map(whole_seconds);
+        self.context.update_state(|state| {
+            state.identity.clone_from(&self.identity);
+            state.covered_until = covered_until;
         });
-    }
-}
-
-/// The reported time of the oldest full snapshot, if it still holds for `chain`. The oldest snapshot of a previous store
-/// says nothing about the present one. Retention reports it anew.
-pub(super) fn oldest_full_time_for(
-    chain: Option<&ChainIdentity>,
-    reported: &MemberSnapshots,
-) -> Option<Time> {
-    let previous_store = reported.chain.as_ref().map(|chain| &chain.store);
-    let is_same_store = previous_store == chain.map(|chain| &chain.store);
-    reported.oldest_full_time.clone().filter(|_| is_same_store)
-}
-
-/// Replaces the reported snapshot, unless it is the same one: then its uncompressed size stays.
-fn refresh(reported: &mut Option<SnapshotInfo>, stored: Option<&StoredSnapshot>) {
-    let name = stored.map(|stored| stored.name.to_string());
-    if reported.as_ref().map(|reported| &reported.name) != name.as_ref() {
-        *reported = stored.map(snapshot_info);
-    }
-}
-
-/// Describes a snapshot for the status. The uncompressed size is left out, because a listing doesn't tell it.
-pub(super) fn snapshot_info(snapshot: &StoredSnapshot) -> SnapshotInfo {
-    SnapshotInfo {
-        timestamp: Some(Time(snapshot.name.created_on)),
-        name: snapshot.name.to_string(),
-        size: None,
-        start_revision: snapshot.name.start_revision,
-        end_revision: snapshot.name.last_revision,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backup::testing::{second, stored};
-
-    /// The status may date from the last time that this member led.
-    #[test]
-    fn an_outdated_snapshot_is_replaced() {
-        let (old, new) = (
-            stored("Full-00000000-00000005-1700000000.gz"),
-            stored("Full-00000000-00000009-1700003600.gz"),
-        );
-        let mut reported = Some(SnapshotInfo {
-            size: Some(quantity::from_bytes(4096)),
-            ..snapshot_info(&old)
-        });
-        refresh(&mut reported, Some(&old));
-        assert!(
-            reported.as_ref().unwrap().size.is_some(),
-            "the size must stay for the same snapshot"
-        );
-        refresh(&mut reported, Some(&new));
-        assert_eq!(reported.as_ref().unwrap().end_revision, 9);
-        refresh(&mut reported, None);
-        assert_eq!(reported, None);
-    }
-
-    #[test]
-    fn the_oldest_time_is_forgotten_when_the_store_changes() {
-        let chain = |store: &str| ChainIdentity {
-            store: store.to_owned(),
-            ..ChainIdentity::default()
-        };
-        let reported = MemberSnapshots {
-            chain: Some(chain("old")),
-            oldest_full_time: Some(Time(second(100))),
-            ..MemberSnapshots::default()
-        };
-        assert_eq!(
-            oldest_full_time_for(Some(&chain("old")), &reported),
-            reported.oldest_full_time
-        );
-        assert_eq!(oldest_full_time_for(Some(&chain("new")), &reported), None);
-        assert_eq!(oldest_full_time_for(None, &reported), None);
+        self.context.tell_member(Report::Covered(Coverage {
+            full: full.map(|full| &full.name),
+            last_delta: state.chain.deltas.last().map(|delta| &delta.name),
+            identity: self.identity.as_ref(),
+            uncovered_revisions: uncovered,
+            covered_until,
+            delta_bytes: self.delta_sizes.values().sum(),
+        }));
     }
 }

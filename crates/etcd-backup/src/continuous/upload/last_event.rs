@@ -3,16 +3,18 @@
 //! full snapshot.
 
 use base64_simd::STANDARD as BASE64;
-use etcd_backup::delta::MAX_EVENT_KEY_BYTES;
 use etcd_client::proto::{PbEvent, PbKeyValue};
 use etcd_storage::checksum::Sha256Sum;
 use snapstore::manifest::LastEvent;
 use tracing::debug;
 
-use crate::etcd::{
-    EtcdError,
-    target::Target,
-    watch::{Watch, is_delete},
+use crate::{
+    delta::MAX_EVENT_KEY_BYTES,
+    etcd::{
+        EtcdError,
+        target::Target,
+        watch::{Watch, is_delete},
+    },
 };
 
 /// Returns an event of `revision`, or `None` if there is no usable one, or if etcd fails.

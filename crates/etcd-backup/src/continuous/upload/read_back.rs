@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use etcd_backup::snapshot::{ManifestError, check_manifest};
 use snapstore::{
     Digest, Error, ErrorKind, Extent, Point, SnapshotKind, SnapshotName, SnapshotStore, StoredSnapshot,
 };
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::backup::{context::BackupContext, fence::Fence};
+use crate::{
+    continuous::{context::BackupContext, fence::Fence},
+    snapshot::{ManifestError, check_manifest},
+};
 
 /// Reads a new object back, and compares size and SHA-256 with `sent`. An object that differs is deleted.
 pub(super) async fn confirm(
@@ -137,7 +139,7 @@ mod tests {
     use snapstore::Body;
 
     use super::*;
-    use crate::backup::testing;
+    use crate::continuous::testing;
 
     #[tokio::test]
     async fn an_existing_object_counts_only_with_the_same_bytes() {

@@ -19,14 +19,6 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use api::{
-    conditions::member as condition,
-    v1alpha1::{ConditionStatus, find_condition},
-};
-use etcd_backup::{
-    key_counts::{CountedFull, KeyCountReader, KeyCountVerdict, KeyLoss, LastGood, WayBack},
-    restore::Interface,
-};
 use jiff::{SignedDuration, Timestamp};
 use reason_codes::Reason;
 use snapstore::SnapshotName;
@@ -34,8 +26,14 @@ use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
 use crate::{
-    backup::{context::BackupContext, findings::plausible_fulls::Plausibility},
-    backup_handle::SnapshotMarks,
+    continuous::{
+        context::BackupContext,
+        findings::plausible_fulls::Plausibility,
+        handle::SnapshotMarks,
+        member::{Check, Finding},
+    },
+    key_counts::{CountedFull, KeyCountReader, KeyCountVerdict, KeyLoss, LastGood, WayBack},
+    restore::Interface,
 };
 
 /// The time until the next comparison while deltas that may explain a loss are still being stored.
@@ -50,7 +48,7 @@ const DELTA_SLACK: SignedDuration = SignedDuration::from_mins(1);
 const ACCOUNTED_FOR: &str = "the number of keys in the newest full snapshot shows no unexplained drop, \
                              or the drop was accepted with acceptFewerKeys";
 
-pub(in crate::backup) async fn run(context: &BackupContext) -> Infallible {
+pub(in crate::continuous) async fn run(context: &BackupContext) -> Infallible {
     let mut state = context.watch_state();
     let mut reader = KeyCountReader::default();
     loop {
@@ -80,7 +78,7 @@ async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapst
     let compared = match reader.compare(&context.store, &listing, &manifests, &rules).await {
         Err(error) if error.kind().needs_setting() => {
             let message = format!("old backups aren't deleted, because their keys can't be counted: {error}");
-            report(context, ConditionStatus::Unknown, error.reason(), &message).await;
+            report(context, None, error.reason(), &message).await;
             return Ok(UNSETTLED_INTERVAL);
         }
         compared => compared?,
@@ -107,14 +105,18 @@ async fn compare(context: &BackupContext, reader: &mut KeyCountReader) -> snapst
                 context.begin_new_chain_with(marks).await;
                 return Ok(UNSETTLED_INTERVAL);
             }
-            let (status, reason) = (ConditionStatus::False, Reason::KeysCollapsed);
-            report(context, status, reason, &advised(context, loss)).await;
+            report(
+                context,
+                Some(false),
+                Reason::KeysCollapsed,
+                &advised(context, loss),
+            )
+            .await;
             UNSETTLED_INTERVAL
         }
         Some((full, KeyCountVerdict::Plausible)) => {
             if full.keys.is_some() {
-                let (status, reason) = (ConditionStatus::True, Reason::KeysAccountedFor);
-                report(context, status, reason, ACCOUNTED_FOR).await;
+                report(context, Some(true), Reason::KeysAccountedFor, ACCOUNTED_FOR).await;
             }
             SETTLED_INTERVAL
         }
@@ -128,7 +130,7 @@ fn advised(context: &BackupContext, loss: &KeyLoss) -> String {
     let LastGood {
         timeline, revision, ..
     } = &loss.last_good;
-    let (restore, accept) = match context.etcd.member() {
+    let (restore, accept) = match context.member() {
         Some(_) => (
             match &loss.last_good.way {
                 WayBack::Snapshot(snapshot) => format!("run `druidctl rewind NAME --snapshot {snapshot}`"),
@@ -185,32 +187,22 @@ fn may_be_explained(context: &BackupContext, loss: &KeyLoss) -> bool {
     !loss.has_all_deltas && age < max_age.saturating_add(DELTA_SLACK)
 }
 
-/// Sets the condition `BackupPlausible`. A change is logged, and published as an Event.
-async fn report(context: &BackupContext, status: ConditionStatus, reason: Reason, message: &str) {
-    let before = context.status.read(|member| {
-        find_condition(&member.conditions, condition::BACKUP_PLAUSIBLE)
-            .map(|condition| (condition.status.clone(), condition.message.clone()))
-    });
-    let is_plausible = status == ConditionStatus::True;
-    context
-        .status
-        .set_condition(condition::BACKUP_PLAUSIBLE, status, reason, message);
-    let was_plausible = before
-        .as_ref()
-        .is_none_or(|(status, _)| *status == ConditionStatus::True);
+/// Reports the result of [`Check::Plausible`]. A change is logged, and published as an Event.
+async fn report(context: &BackupContext, passed: Option<bool>, reason: Reason, message: &str) {
+    let before = context.set_finding(Check::Plausible, passed, reason, message);
+    let (is_plausible, was_plausible) = (
+        passed == Some(true),
+        before.as_ref().is_none_or(Finding::has_passed),
+    );
     if is_plausible && !was_plausible {
         info!(
             reason = reason.as_str(),
             message, "the number of keys in the newest full snapshot is plausible again"
         );
-        if let Some(kubernetes) = &context.kubernetes {
-            kubernetes.normal_event("Verify", reason, message).await;
-        }
-    } else if !is_plausible && before.is_none_or(|(_, before)| before != message) {
+        context.normal_event("Verify", reason, message).await;
+    } else if !is_plausible && before.is_none_or(|before| before.message != message) {
         warn!(reason = reason.as_str(), message, "etcd may have lost keys");
-        if let Some(kubernetes) = &context.kubernetes {
-            kubernetes.warning_event("Verify", reason, message).await;
-        }
+        context.warning_event("Verify", reason, message).await;
     }
 }
 

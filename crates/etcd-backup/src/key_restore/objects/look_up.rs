@@ -1,6 +1,5 @@
 //! Reads what the running cluster has of the candidates, and of the objects that they depend on.
 
-use etcd_backup::keyspace::Cursor;
 use etcd_client::KeyValue;
 use kube_objects::{
     DEFINITIONS, ObjectId, Registry, SERVICES,
@@ -11,6 +10,7 @@ use super::moment::Moment;
 use crate::{
     etcd::Fault,
     key_restore::{error::KeyRestoreError, live::LiveKeys},
+    keyspace::Cursor,
 };
 
 /// How many objects are read at a time to learn their encryption key. The first one usually has the wanted key.

@@ -2,10 +2,6 @@
 
 use std::{io, sync::Arc};
 
-use etcd_backup::{
-    keys::{self, AccidentSearch, LogItem, Selection, Span, Values},
-    restore::{Backups, Refusal, RestorePoint, Rules},
-};
 use etcd_storage::object::RestoreTarget;
 use jiff::Timestamp;
 use kube_objects::{
@@ -18,13 +14,14 @@ use tokio::task::spawn_blocking;
 
 use crate::{
     key_restore::{
-        KeyRestore, Mode,
+        KeyRestore, Mode, ProgressReporter,
         error::{KeyRestoreError, Searched},
         live::LiveKeys,
         site::Site,
         source::{self, Found, hash},
     },
-    operations::ProgressReporter,
+    keys::{self, AccidentSearch, LogItem, Selection, Span, Values},
+    restore::{Backups, Refusal, RestorePoint, Rules},
 };
 
 /// The objects of one revision.

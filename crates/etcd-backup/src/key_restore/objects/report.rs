@@ -6,13 +6,13 @@ use kube_objects::{
     ObjectId,
     undelete::{Action, Plan, Problem},
 };
-use steward_proto::v1::{KeyGroup, KeysPreview, RestoreKeysResult};
+use restore_preview::{Group, Preview};
 
 use super::{controllers::Examination, moment::Moment};
-use crate::key_restore::report::bounded_warnings;
+use crate::key_restore::{Consent, Summary};
 
 pub(super) struct Outcome {
-    result: RestoreKeysResult,
+    result: Preview,
     pub(super) problems: Vec<Problem>,
     pub(super) warnings: Vec<String>,
 }
@@ -34,7 +34,7 @@ impl Outcome {
         moment: &Moment,
         start_revision: i64,
     ) -> Self {
-        let mut result = RestoreKeysResult::default();
+        let mut result = Preview::default();
         let unwritten = plan.identical.iter().filter(|(id, _)| !writes.contains_key(id));
         let (earlier, identical): (Vec<_>, Vec<_>) =
             unwritten.partition(|(_, created)| *created > start_revision);
@@ -96,21 +96,20 @@ impl Outcome {
         }
     }
 
-    pub(super) fn into_result(mut self, preview: KeysPreview) -> RestoreKeysResult {
+    pub(super) fn into_result(mut self, consent: Consent) -> Summary {
         for problem in &self.problems {
             add(&mut self.result.problems, problem);
             self.result.left_out += i64::from(problem.leaves_out());
         }
-        RestoreKeysResult {
-            preview: Some(preview),
-            warnings: bounded_warnings(&self.warnings),
-            ..self.result
+        Summary {
+            consent,
+            keys: self.result,
+            warnings: self.warnings,
         }
     }
 }
 
-fn add(group: &mut Option<KeyGroup>, item: &impl ToString) {
-    let KeyGroup { count, names } = group.get_or_insert_default();
-    *count += 1;
-    names.push(terminal::escape_line(&item.to_string()));
+fn add(group: &mut Group, item: &impl ToString) {
+    group.count += 1;
+    group.names.push(plain_text::escape_line(&item.to_string()));
 }

@@ -14,10 +14,7 @@ use kube_objects::{
 use tokio::task::spawn_blocking;
 
 use super::{controllers::Pause, moment::Moment};
-use crate::{
-    key_restore::{error::KeyRestoreError, limits::Limits, live::LiveKeys},
-    operations::ProgressReporter,
-};
+use crate::key_restore::{ProgressReporter, error::KeyRestoreError, limits::Limits, live::LiveKeys};
 
 /// What a put adds to a request beyond its value: the key twice, the edits, and a share of the marker and of the guard of the
 /// pause.

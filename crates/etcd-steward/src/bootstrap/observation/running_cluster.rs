@@ -83,7 +83,7 @@ impl fmt::Display for RunningCluster {
             f,
             "cluster {} of {}",
             hex_id(self.id),
-            terminal::counted(self.members.len(), "member")
+            plain_text::counted(self.members.len(), "member")
         )
     }
 }

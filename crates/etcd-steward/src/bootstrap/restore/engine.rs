@@ -20,6 +20,7 @@ use etcd_storage::{
     restore::{Options, Restored},
     validate::StoredDatabase,
 };
+use file_system::space::ran_out_of_space;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use process_basics::error_chain;
@@ -28,11 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info_span, warn};
 
 use super::{RestoreError, progress::RestoreProgress, rules::quota};
-use crate::{
-    bootstrap::backup_source::BackupSource,
-    member::MemberContext,
-    volume::{self, is_full},
-};
+use crate::{bootstrap::backup_source::BackupSource, member::MemberContext, volume};
 
 /// Locked while the engine writes. A cancelled engine goes on for a moment, and would race with the next restore, which
 /// writes to the same folder.
@@ -144,7 +141,7 @@ pub(super) async fn write_data_dir(
             true
         });
         match joined(progress.report_until_done(engine).await) {
-            Err(error) if is_full(&error) => {
+            Err(error) if ran_out_of_space(&error) => {
                 let error = error_chain(&error);
                 if !volume::make_room(&context.data_dir)? {
                     return Err(Refusal::VolumeTooSmall(format!("the restored data ({error})")).into());
@@ -178,7 +175,7 @@ pub(super) async fn write_rehearsal(
     let has_room = move |_| volume::spare_bytes(&volume) > 0;
     match joined(spawn(Arc::new(source.chain.objects), options, stop, has_room).await) {
         Err(error)
-            if is_full(&error)
+            if ran_out_of_space(&error)
                 || matches!(error.refusal(), Some(Refusal::Engine(assemble::Error::Stopped))) =>
         {
             let reserve = volume::reserved_bytes(&context.volume) >> 20;

@@ -88,7 +88,7 @@ impl RestoredFrom {
         let full = self.full.as_deref().unwrap_or_default();
         let source = match &self.database {
             Some(database) => database.clone(),
-            None => format!("{full} and {}", terminal::counted(self.deltas, "delta")),
+            None => format!("{full} and {}", plain_text::counted(self.deltas, "delta")),
         };
         let mut text = format!(
             "restored to revision {}{raised} from {source}, a database of {} MiB; what was written after {end} is lost",

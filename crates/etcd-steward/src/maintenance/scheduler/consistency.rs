@@ -4,6 +4,7 @@
 use std::{mem, time::Duration};
 
 use api::{conditions::member as condition, v1alpha1::ConditionStatus};
+use etcd_backup::continuous::SnapshotMarks;
 use process_basics::error_chain;
 use reason_codes::Reason;
 use snapstore::SnapshotKind;
@@ -14,13 +15,10 @@ use super::{
     MaintenanceScheduler,
     term::{Compactions, TermState},
 };
-use crate::{
-    backup_handle::SnapshotMarks,
-    maintenance::{
-        MaintenanceError,
-        comparison::{Comparison, MemberId},
-        replacement::Replacement,
-    },
+use crate::maintenance::{
+    MaintenanceError,
+    comparison::{Comparison, MemberId},
+    replacement::Replacement,
 };
 
 /// A member counts as different only if it still differs after this time.

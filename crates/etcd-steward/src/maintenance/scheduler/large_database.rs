@@ -20,6 +20,7 @@ use api::{
     quantity,
     v1alpha1::{Condition, find_condition},
 };
+use etcd_backup::etcd::session::Session;
 use jiff::Timestamp;
 use tracing::debug;
 
@@ -27,13 +28,10 @@ use super::{
     MaintenanceScheduler,
     term::{Compactions, TermState},
 };
-use crate::{
-    etcd::session::Session,
-    maintenance::{
-        MaintenanceError,
-        compaction::{compact_revision, is_readable},
-        comparison::{CompactionResult, Comparison},
-    },
+use crate::maintenance::{
+    MaintenanceError,
+    compaction::{compact_revision, is_readable},
+    comparison::{CompactionResult, Comparison},
 };
 
 /// From this many bytes in use, a scan takes long enough for clients to notice.

@@ -2,6 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use etcd_backup::{
+    continuous::{BackupError, SnapshotMarks},
+    etcd::session::Session,
+};
 use jiff::Timestamp;
 use reason_codes::Reason;
 use snapstore::SnapshotKind;
@@ -14,8 +18,7 @@ use super::{
     term::{Revisions, TermState},
 };
 use crate::{
-    backup_handle::{BackupError, SnapshotMarks},
-    etcd::{self, session::Session},
+    etcd,
     maintenance::{MaintenanceError, alarms::Alarms},
     operations::{OperationFailure, wait},
 };

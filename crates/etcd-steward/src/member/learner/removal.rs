@@ -18,6 +18,7 @@ use std::{
 };
 
 use api::v1alpha1::{EtcdMemberStatus, MemberRole};
+use etcd_backup::etcd::session::Session;
 use etcd_client::Member;
 use futures::future::join_all;
 use reason_codes::Reason;
@@ -26,10 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::{
-    etcd::{
-        CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, is_unstarted_learner, list_members,
-        session::Session,
-    },
+    etcd::{CALL_TIMEOUT, Consistency, EtcdError, call, hex_id, is_unstarted_learner, list_members},
     member::context::MemberContext,
 };
 

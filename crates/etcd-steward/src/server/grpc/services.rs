@@ -2,6 +2,7 @@
 
 use std::{pin::Pin, time::Duration};
 
+use etcd_backup::continuous::{Finality, NewestChain, SnapshotMarks};
 use etcd_storage::schema::UnsupportedVersion;
 use futures::{Stream, StreamExt as _};
 use snapstore::SnapshotKind;
@@ -26,7 +27,6 @@ use tonic::{Request, Response, Status};
 
 use super::CallOptions;
 use crate::{
-    backup_handle::{Finality, NewestChain, SnapshotMarks},
     maintenance::LeadershipTransfer,
     member::defragmentation,
     operations::{updates, wait},

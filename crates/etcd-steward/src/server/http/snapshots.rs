@@ -12,6 +12,7 @@ use axum::{
     http::{HeaderMap, StatusCode, Uri, header},
     response::{IntoResponse as _, Response},
 };
+use etcd_backup::continuous::{BackupHandle, Finality, SnapshotMarks};
 use reason_codes::Reason;
 use snapstore::SnapshotKind;
 use steward_proto::v1::{CreateSnapshotRequest, Operation};
@@ -22,13 +23,10 @@ use super::{
     forward::{forward, redirect},
     wait_limit,
 };
-use crate::{
-    backup_handle::{BackupHandle, Finality, SnapshotMarks},
-    server::{
-        Api,
-        authorization::{Access, FULL_SNAPSHOT},
-        error::ApiError,
-    },
+use crate::server::{
+    Api,
+    authorization::{Access, FULL_SNAPSHOT},
+    error::ApiError,
 };
 
 /// How often a request looks for the backup owner. Gardener doesn't retry its call, so the request has to outlast an

@@ -4,10 +4,10 @@ use std::rc::Rc;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use etcd_backup::{
+    etcd::hex_id,
     key_counts::{LastGood, WayBack},
     restore::{Collapse, Refusal, RestorePoint, Rules},
 };
-use etcd_steward::etcd::hex_id;
 use snapstore::timeline::Undecided;
 
 use super::{Seen, keys::Reader};

@@ -3,8 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use anyhow::Result;
-use etcd_backup::key_counts::KeyCountReader;
-use etcd_steward::etcd::hex_id;
+use etcd_backup::{etcd::hex_id, key_counts::KeyCountReader};
 use jiff::{SignedDuration, Timestamp};
 use snapstore::{
     Compression, Listing, ManifestIndex, SnapshotKind, SnapshotName, SnapshotStore,

@@ -3,8 +3,10 @@
 use std::rc::Rc;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use etcd_backup::restore::{Mismatch, Owner, Purpose, Recorded, Refusal, RestorePoint, Rules};
-use etcd_steward::etcd::hex_id;
+use etcd_backup::{
+    etcd::hex_id,
+    restore::{Mismatch, Owner, Purpose, Recorded, Refusal, RestorePoint, Rules},
+};
 use snapstore::manifest::Keyring;
 use testkit::rng::Rng;
 

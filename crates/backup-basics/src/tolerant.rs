@@ -3,7 +3,7 @@
 use serde::{Deserialize, Deserializer};
 
 /// Decodes a `null` as the type's default, for lists, maps and structs that aren't in an `Option`.
-pub(crate) fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+pub fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
     T: Default + Deserialize<'de>,
@@ -12,6 +12,6 @@ where
 }
 
 /// For `skip_serializing_if`: a field manager must not own fields that it didn't set.
-pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
