@@ -11,11 +11,10 @@ use etcd_backup::{
         Summary,
     },
     keys,
-    restore::RestorePoint,
 };
 use kube_objects::{Scope, undelete::Obstacle};
 use tokio::task::spawn_blocking;
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use self::report::{KeysReport, note, prompt};
 use crate::{
@@ -37,7 +36,7 @@ pub struct KeysArgs {
     single: bool,
     /// The state to take the keys from: a time like "10m ago", a revision, or the name of a snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point, required_unless_present = "db")]
-    at: Option<Point>,
+    at: Option<RestorePoint>,
     /// Restore the exact state of the prefix: overwrite changed keys, and delete keys that were created later.
     #[arg(long)]
     exact: bool,
@@ -58,7 +57,7 @@ pub struct ObjectsArgs {
     /// The state to take the objects from: a time like "10m ago", a revision, or the name of a snapshot. By
     /// default, the moment before the accident that has deleted them.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Option<Point>,
+    at: Option<RestorePoint>,
     /// Write the other objects if some can't be restored. The command still fails.
     #[arg(long)]
     partial: bool,
@@ -124,7 +123,7 @@ pub(super) async fn objects(args: &ObjectsArgs) -> Result<Exit, CliError> {
 async fn restore(
     args: &Args,
     subject: Subject,
-    point: Option<&Point>,
+    point: Option<&RestorePoint>,
     is_exact: bool,
 ) -> Result<Exit, CliError> {
     let source = open_source(&args.common.store, args.db.as_deref())?;
@@ -141,7 +140,7 @@ async fn restore(
     let mut restore = KeyRestore {
         site: Site::new(Target::Endpoints(endpoints), source, limits, &args.temp_dir),
         subject,
-        point: point.cloned().map_or_default(RestorePoint::from),
+        point: point.cloned().unwrap_or_default(),
         timeline: args.timeline.clone(),
         mode: Mode::of_flags(args.overwrite, is_exact),
         consent: None,

@@ -7,7 +7,7 @@ mod log;
 
 use etcd_backup::keys::Selection;
 use kube_objects::{DEFINITIONS, Registry, Scope, Selector};
-use user_input::time_flags::Point;
+use user_input::time_flags::RestorePoint;
 
 use super::{
     error::CliError,
@@ -55,7 +55,7 @@ impl SelectorArgs {
     }
 
     /// The selector for reading, which knows the names of the custom resources at `point`.
-    async fn resolve(&self, source: &SourceArgs, point: Option<&Point>) -> Result<Selector, CliError> {
+    async fn resolve(&self, source: &SourceArgs, point: Option<&RestorePoint>) -> Result<Selector, CliError> {
         let mut selector = self.selector(Scope::AllNamespaces)?;
         if selector.needs_definitions() {
             let folder = Selection::Prefix(selector.registry().folder(DEFINITIONS));

@@ -9,7 +9,7 @@ pub(crate) mod call;
 use api::quantity;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use self::call::{Call, PointsArgs, SpanArgs};
 use crate::{
@@ -59,7 +59,7 @@ pub(crate) struct TopArgs {
     member: Option<String>,
     /// Read the backups instead of a member, at a revision, a time or a snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Option<Point>,
+    at: Option<RestorePoint>,
     /// Number of rows in each list. Default: as many as fit in 30 lines.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     limit: Option<u16>,
@@ -93,7 +93,7 @@ pub(crate) struct GetArgs {
     key: String,
     /// A revision, a snapshot, or a time like "10m ago". Default: the newest state.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Option<Point>,
+    at: Option<RestorePoint>,
 }
 
 #[derive(Debug, clap::Args)]

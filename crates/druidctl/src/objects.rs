@@ -1,6 +1,6 @@
 //! `druidctl objects`: the verbs of [`keys`](crate::keys) for the objects of a Kubernetes cluster whose API server uses an Etcd.
 
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use crate::{
     cluster::Connection,
@@ -62,7 +62,7 @@ pub(crate) struct GetArgs {
     common: Common,
     /// A revision, a snapshot, or a time like "10m ago". Default: the newest state.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Option<Point>,
+    at: Option<RestorePoint>,
     /// Output format.
     #[arg(short, long, value_name = "FORMAT", default_value = "yaml", value_parser = ["yaml", "json"])]
     output: String,

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use api::{
     conditions::task as condition,
     names,
-    v1alpha1::{EtcdOpsTask, RestorePoint, TaskResult, TaskState, find_condition},
+    v1alpha1::{self, EtcdOpsTask, TaskResult, TaskState, find_condition},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{
@@ -20,7 +20,7 @@ use kube::{
     api::{ObjectMeta, PostParams},
 };
 use serde_json::{Value, json};
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use crate::{
     error::{Outcome, Result, io_error, refuse, request_error},
@@ -266,20 +266,21 @@ pub(crate) struct TimelineArgs {
 }
 
 impl TimelineArgs {
-    fn pick(&self, point: RestorePoint) -> RestorePoint {
-        RestorePoint {
+    fn pick(&self, point: v1alpha1::RestorePoint) -> v1alpha1::RestorePoint {
+        v1alpha1::RestorePoint {
             timeline: self.timeline.clone(),
             ..point
         }
     }
 }
 
-fn restore_point(point: &Point) -> RestorePoint {
-    let mut at = RestorePoint::default();
+fn restore_point(point: &RestorePoint) -> v1alpha1::RestorePoint {
+    let mut at = v1alpha1::RestorePoint::default();
     match point {
-        Point::Time(time) => at.time = Some(Time(*time)),
-        Point::Revision(revision) => at.revision = Some(*revision),
-        Point::Snapshot(name) => at.snapshot = Some(name.clone()),
+        RestorePoint::Latest => {}
+        RestorePoint::Time(time) => at.time = Some(Time(*time)),
+        RestorePoint::Revision(revision) => at.revision = Some(*revision),
+        RestorePoint::Snapshot(name) => at.snapshot = Some(name.clone()),
     }
     at
 }

@@ -44,8 +44,11 @@ use snapstore::{
 };
 
 pub(crate) use self::chain::ChosenChain;
+pub use user_input::time_flags::RestorePoint;
+
+pub(crate) use self::chain::in_store;
 pub use self::{
-    chain::{ChainError, RestorePoint},
+    chain::ChainError,
     damage::{Damage, DamageCause, Fallback, RevisionRange, UnusableSnapshot, is_damage},
     passed_over::PassedOver,
 };

@@ -25,7 +25,6 @@ use etcd_storage::{
     keys::{self, Differences},
     object::{Chain, RestoreTarget},
 };
-use user_input::time_flags::Point;
 
 pub use self::{
     accidents::AccidentSearch,
@@ -190,16 +189,6 @@ pub fn precedes(one: RestoreTarget, other: RestoreTarget) -> bool {
         (RestoreTarget::Revision(one), RestoreTarget::Revision(other)) => one <= other,
         (RestoreTarget::Time(one), RestoreTarget::Time(other)) => one <= other,
         _ => false,
-    }
-}
-
-impl From<Point> for RestorePoint {
-    fn from(point: Point) -> Self {
-        match point {
-            Point::Time(time) => Self::Time(time),
-            Point::Revision(revision) => Self::Revision(revision),
-            Point::Snapshot(name) => Self::Snapshot(name),
-        }
     }
 }
 

@@ -7,5 +7,5 @@ mod point;
 mod time;
 
 pub use self::duration::{InvalidDuration, duration, seconds};
-pub use self::point::{InvalidPoint, Point, point, since};
+pub use self::point::{InvalidPoint, RestorePoint, point, since};
 pub use self::time::{InvalidTime, time};

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _};
 
 use etcd_backup::keys::{Printable, Selection, parse_key};
 use serde::Serialize;
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use super::{
     printer::{KeyView, Printer, VersionView, note, unreadable},
@@ -23,7 +23,7 @@ pub struct Args {
     key: String,
     /// A revision, a time, or the name of a snapshot. By default the newest state.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Option<Point>,
+    at: Option<RestorePoint>,
     #[command(flatten)]
     source: SourceArgs,
     #[command(flatten)]

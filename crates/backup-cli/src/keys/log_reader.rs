@@ -9,7 +9,7 @@ use etcd_backup::{
 use etcd_storage::{keys::log_of_full, object::RestoreTarget};
 use jiff::Timestamp;
 use snapstore::{SnapshotName, SnapshotStore};
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use super::{
     printer::{Printer, note, unreadable},
@@ -21,10 +21,10 @@ use crate::{error::CliError, exit::Exit, output::Format, progress::ProgressBar};
 pub(crate) struct SpanArgs {
     /// Only changes after this revision, time or snapshot, or within a duration like 1h.
     #[arg(long, value_name = "POINT", value_parser = time_flags::since)]
-    since: Option<Point>,
+    since: Option<RestorePoint>,
     /// Only changes up to this revision, time or snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    until: Option<Point>,
+    until: Option<RestorePoint>,
     /// Only deletions.
     #[arg(long)]
     pub(crate) deleted: bool,
@@ -77,13 +77,13 @@ pub(crate) async fn read(
 async fn rules_of_span(
     args: &SourceArgs,
     store: &Arc<SnapshotStore>,
-    points: [Option<&Point>; 2],
+    points: [Option<&RestorePoint>; 2],
 ) -> Result<Rules, CliError> {
     let mut picked: Option<(Rules, Option<String>)> = None;
     for point in points
         .into_iter()
         .flatten()
-        .filter(|point| matches!(point, Point::Snapshot(_)))
+        .filter(|point| matches!(point, RestorePoint::Snapshot(_)))
     {
         let rules = args.rules(Some(point));
         let mut backups = Backups::open(store, rules.clone()).await?;
@@ -110,12 +110,12 @@ async fn rules_of_span(
     Ok(picked.map_or_else(|| args.rules(None), |(rules, _)| rules))
 }
 
-fn bound(point: Option<&Point>) -> Result<RestoreTarget, CliError> {
+fn bound(point: Option<&RestorePoint>) -> Result<RestoreTarget, CliError> {
     Ok(match point {
-        None => RestoreTarget::Latest,
-        Some(Point::Time(time)) => RestoreTarget::Time(*time),
-        Some(Point::Revision(revision)) => RestoreTarget::Revision(*revision),
-        Some(Point::Snapshot(name)) => {
+        None | Some(RestorePoint::Latest) => RestoreTarget::Latest,
+        Some(RestorePoint::Time(time)) => RestoreTarget::Time(*time),
+        Some(RestorePoint::Revision(revision)) => RestoreTarget::Revision(*revision),
+        Some(RestorePoint::Snapshot(name)) => {
             let parsed = name.parse::<SnapshotName>();
             RestoreTarget::Revision(
                 parsed

@@ -10,7 +10,7 @@ use std::{
 
 use etcd_backup::{
     keys::{self, KeySource, Keys, Progress, Query, Selection, SnapshotFile},
-    restore::{Backups, Plan, Purpose, RestorePoint, Rules},
+    restore::{Backups, Plan, Purpose, Rules},
 };
 use etcd_storage::{
     keys::Differences,
@@ -19,7 +19,7 @@ use etcd_storage::{
 };
 use indicatif::HumanBytes;
 use parking_lot::Mutex;
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use super::printer::note;
 use crate::{
@@ -62,10 +62,10 @@ pub(crate) struct SourceArgs {
 pub(crate) struct PointsArgs {
     /// The point to compare from: a revision, a time, or the name of a snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    pub(crate) from: Point,
+    pub(crate) from: RestorePoint,
     /// The point to compare with. By default the newest state.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    to: Option<Point>,
+    to: Option<RestorePoint>,
 }
 
 impl SourceArgs {
@@ -74,9 +74,9 @@ impl SourceArgs {
     }
 
     /// The rules of a rewind, except that no cluster is to start on the data.
-    pub(crate) fn rules(&self, point: Option<&Point>) -> Rules {
+    pub(crate) fn rules(&self, point: Option<&RestorePoint>) -> Rules {
         Rules {
-            point: point.cloned().map_or_default(RestorePoint::from),
+            point: point.cloned().unwrap_or_default(),
             running_cluster: self.running_cluster.clone(),
             ..self.timeline.rules(Purpose::Check)
         }
@@ -110,7 +110,7 @@ impl SourceArgs {
     pub(crate) async fn state(
         &self,
         selection: Selection,
-        point: Option<&Point>,
+        point: Option<&RestorePoint>,
     ) -> Result<(Keys, Vec<String>), CliError> {
         let (query, _bar) = self.query(selection);
         match self.open()? {
@@ -157,13 +157,13 @@ impl SourceArgs {
 }
 
 /// [`keys::caveats`] for an optional point, which defaults to the newest state.
-pub(crate) fn caveats(backups: &Backups, point: Option<&Point>, plan: &Plan, revision: i64) -> Vec<String> {
-    keys::caveats(
-        backups,
-        &point.cloned().map_or_default(Into::into),
-        plan,
-        revision,
-    )
+pub(crate) fn caveats(
+    backups: &Backups,
+    point: Option<&RestorePoint>,
+    plan: &Plan,
+    revision: i64,
+) -> Vec<String> {
+    keys::caveats(backups, &point.cloned().unwrap_or_default(), plan, revision)
 }
 
 /// The `file`, or else the store.
@@ -179,10 +179,10 @@ pub(crate) fn open_source(store: &StoreArgs, file: Option<&Path>) -> Result<KeyS
 }
 
 /// A file has no times, and no other snapshots.
-pub(crate) fn file_target(point: Option<&Point>) -> Result<RestoreTarget, CliError> {
+pub(crate) fn file_target(point: Option<&RestorePoint>) -> Result<RestoreTarget, CliError> {
     match point {
-        None => Ok(RestoreTarget::Latest),
-        Some(Point::Revision(revision)) => Ok(RestoreTarget::Revision(*revision)),
+        None | Some(RestorePoint::Latest) => Ok(RestoreTarget::Latest),
+        Some(RestorePoint::Revision(revision)) => Ok(RestoreTarget::Revision(*revision)),
         Some(point) => Err(CliError::Usage(format!(
             "with --db, an earlier state can only be selected by its revision: give a revision instead of \
                  {point}"

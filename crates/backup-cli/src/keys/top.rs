@@ -21,7 +21,7 @@ use etcd_storage::{
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::io::SyncIoBridge;
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use self::report::TopReport;
 use super::{
@@ -49,7 +49,7 @@ pub struct Args {
     prefix: String,
     /// A revision, a time, or the name of a snapshot. By default the newest state.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Option<Point>,
+    at: Option<RestorePoint>,
     /// Number of rows in each list. By default the whole output fits into 30 lines.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     limit: Option<u16>,

@@ -3,7 +3,7 @@
 use etcd_backup::keys::Keys;
 use kube_objects::{Match, Selector, view};
 use serde_json::json;
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use super::{
     SelectorArgs,
@@ -25,7 +25,7 @@ pub struct Args {
     objects: SelectorArgs,
     /// A revision, a time, or the name of a snapshot. By default the newest state.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Option<Point>,
+    at: Option<RestorePoint>,
     /// How to print the objects.
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t = Syntax::Yaml)]
     syntax: Syntax,

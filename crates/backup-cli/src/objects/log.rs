@@ -6,7 +6,7 @@ use etcd_backup::keys::{AccidentSearch, LogEntry, LogItem, Selection};
 use jiff::Timestamp;
 use kube_objects::{Marker, Metadata, Selector, Unreadable, undelete::Accident};
 use serde::Serialize;
-use user_input::time_flags::Point;
+use user_input::time_flags::RestorePoint;
 
 use super::SelectorArgs;
 use crate::{
@@ -114,7 +114,9 @@ impl LogSink for Lines {
         if let Some(mut search) = self.search.take().filter(|_| is_complete) {
             // Without the values, the deletions are grouped by their times alone.
             if let Some((selection, revision)) = search.lacking()
-                && let Ok((keys, _)) = source.state(selection, Some(&Point::Revision(revision))).await
+                && let Ok((keys, _)) = source
+                    .state(selection, Some(&RestorePoint::Revision(revision)))
+                    .await
             {
                 search.supply(keys).map_err(unreadable)?;
             }

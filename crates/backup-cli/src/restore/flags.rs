@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use crc32c::crc32c_append;
 use etcd_backup::restore::{
-    Destination, OnDamage, Purpose, RestorePoint, Rules, unique_cluster_token, unreached_raft_index,
+    Destination, OnDamage, Purpose, Rules, unique_cluster_token, unreached_raft_index,
 };
 use etcd_storage::{
     cluster::NewCluster, full::IntegrityOverrides, mvcc::MAX_START_REVISION, schema::MinorVersion,
 };
 use jiff::Timestamp;
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use super::product::Product;
 use crate::{TimelineArgs, error::CliError, output::Output, store::StoreArgs};
@@ -200,7 +200,7 @@ struct ClusterArgs {
 pub(super) struct RestorePointArgs {
     /// Restore the state at a revision, a time like "10m ago", or the end of a snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Option<Point>,
+    at: Option<RestorePoint>,
     /// Restore the state after this revision.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
     revision: Option<i64>,
@@ -215,7 +215,7 @@ pub(super) struct RestorePointArgs {
 impl RestorePointArgs {
     pub(super) fn restore_point(&self) -> RestorePoint {
         if let Some(point) = &self.at {
-            return point.clone().into();
+            return point.clone();
         }
         match (self.revision, self.time, &self.snapshot) {
             (Some(revision), ..) => RestorePoint::Revision(revision),

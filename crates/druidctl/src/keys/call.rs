@@ -4,7 +4,7 @@ use api::{
     steward::flags::{own_backups_flag, store_flags},
     v1alpha1::Etcd,
 };
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use crate::{
     backups,
@@ -20,10 +20,10 @@ use crate::{
 pub(crate) struct SpanArgs {
     /// Only changes after a revision, a snapshot, or a time like "10m ago", or within a duration like 1h.
     #[arg(long, value_name = "POINT", value_parser = time_flags::since)]
-    since: Option<Point>,
+    since: Option<RestorePoint>,
     /// Only changes up to a revision, a snapshot or a time.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    until: Option<Point>,
+    until: Option<RestorePoint>,
     /// Only deletions.
     #[arg(long)]
     deleted: bool,
@@ -33,10 +33,10 @@ pub(crate) struct SpanArgs {
 pub(crate) struct PointsArgs {
     /// The state to compare from: a revision, a snapshot, or a time like "10m ago".
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    from: Point,
+    from: RestorePoint,
     /// The state to compare with. Default: the newest state.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    to: Option<Point>,
+    to: Option<RestorePoint>,
 }
 
 pub(crate) struct Call<'a> {
@@ -47,7 +47,7 @@ pub(crate) struct Call<'a> {
     subjects: &'a [String],
     flags: Vec<String>,
     /// The points that the backups must cover. `None` stands for the newest state.
-    points: Vec<Option<&'a Point>>,
+    points: Vec<Option<&'a RestorePoint>>,
 }
 
 impl<'a> Call<'a> {
@@ -71,7 +71,7 @@ impl<'a> Call<'a> {
         self
     }
 
-    pub(crate) fn at(self, point: Option<&'a Point>) -> Self {
+    pub(crate) fn at(self, point: Option<&'a RestorePoint>) -> Self {
         self.point("at", point)
     }
 
@@ -86,7 +86,7 @@ impl<'a> Call<'a> {
             .point("to", points.to.as_ref())
     }
 
-    fn point(mut self, name: &str, point: Option<&'a Point>) -> Self {
+    fn point(mut self, name: &str, point: Option<&'a RestorePoint>) -> Self {
         self.points.push(point);
         self.flag(name, point)
     }
@@ -143,14 +143,14 @@ impl<'a> Call<'a> {
 
 /// Whether the backups are known to cover a point. That is never known for a revision, because the Etcd's status
 /// records only the time of the last backup.
-fn is_stored(etcd: &Etcd, point: Option<&Point>) -> bool {
+fn is_stored(etcd: &Etcd, point: Option<&RestorePoint>) -> bool {
     let last_backup = etcd
         .status
         .as_ref()
         .and_then(|status| status.last_backup_time.as_ref());
     match point {
-        Some(Point::Snapshot(_)) => true,
-        Some(Point::Time(time)) => last_backup.is_some_and(|last| *time < last.0),
-        Some(Point::Revision(_)) | None => false,
+        Some(RestorePoint::Snapshot(_)) => true,
+        Some(RestorePoint::Time(time)) => last_backup.is_some_and(|last| *time < last.0),
+        Some(RestorePoint::Latest | RestorePoint::Revision(_)) | None => false,
     }
 }

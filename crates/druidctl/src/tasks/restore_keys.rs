@@ -2,12 +2,12 @@
 
 use api::{
     steward::KeyNames,
-    v1alpha1::{EtcdOpsTask, KeyGroup, ObjectSelection, RestoreKeysConfig, RestoreKeysResult, RestorePoint},
+    v1alpha1::{self, EtcdOpsTask, KeyGroup, ObjectSelection, RestoreKeysConfig, RestoreKeysResult},
 };
 use kube::ResourceExt as _;
 use restore_preview::{Effect, Group, Line, Preview, Request};
 use serde_json::json;
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use super::{TaskArgs, TimelineArgs, restore_point};
 use crate::{
@@ -34,7 +34,7 @@ pub(crate) struct Args {
     single: bool,
     /// The state to take the keys from: a time like "10m ago", a revision, or the name of a snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Point,
+    at: RestorePoint,
     /// Return the prefix to exactly its earlier state: overwrite changed keys, and delete keys that were created later.
     #[arg(long)]
     exact: bool,
@@ -57,7 +57,7 @@ pub(crate) struct ObjectsArgs {
     /// The state to take the objects from: a time like "10m ago", a revision, or the name of a snapshot. Default: the
     /// moment before the accident that has deleted them.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Option<Point>,
+    at: Option<RestorePoint>,
     /// Write the other objects if some can't be restored. The command still fails.
     #[arg(long)]
     partial: bool,
@@ -81,10 +81,10 @@ struct RestoreArgs {
 
 impl RestoreArgs {
     /// The settings that keys and objects have in common.
-    fn config(&self, point: Option<&Point>) -> RestoreKeysConfig {
+    fn config(&self, point: Option<&RestorePoint>) -> RestoreKeysConfig {
         let at = self.timeline.pick(point.map_or_default(restore_point));
         RestoreKeysConfig {
-            at: (at != RestorePoint::default()).then_some(at),
+            at: (at != v1alpha1::RestorePoint::default()).then_some(at),
             overwrite: self.overwrite.then_some(true),
             ..RestoreKeysConfig::default()
         }

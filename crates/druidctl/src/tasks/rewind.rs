@@ -1,11 +1,11 @@
 //! `druidctl rewind`: one task rehearses a rewind, and a second one has the user's consent to its loss.
 
-use api::v1alpha1::{RestorePlan, RestorePoint, RewindConfig};
+use api::v1alpha1::{self, RestorePlan, RewindConfig};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use plain_text::counted;
 use serde_json::json;
-use user_input::time_flags::{self, Point};
+use user_input::time_flags::{self, RestorePoint};
 
 use super::{TaskArgs, TimelineArgs, restore_point};
 use crate::{
@@ -36,7 +36,7 @@ pub(crate) struct Args {
 struct PointFlags {
     /// The state to go back to: a time like "10m ago", a revision, or the name of a snapshot.
     #[arg(long, value_name = "POINT", value_parser = time_flags::point)]
-    at: Option<Point>,
+    at: Option<RestorePoint>,
     /// Like --at, for a time: 2026-05-01T14:04:00Z, "10m ago", Unix seconds, or the output of `date`.
     #[arg(long, value_parser = time_flags::time)]
     time: Option<Timestamp>,
@@ -49,10 +49,10 @@ struct PointFlags {
 }
 
 impl PointFlags {
-    fn restore_point(&self) -> RestorePoint {
+    fn restore_point(&self) -> v1alpha1::RestorePoint {
         match &self.at {
             Some(point) => restore_point(point),
-            None => RestorePoint {
+            None => v1alpha1::RestorePoint {
                 snapshot: self.snapshot.clone(),
                 revision: self.revision,
                 time: self.time.map(Time),
@@ -145,7 +145,7 @@ mod tests {
             ("--snapshot", "Full-00000000-00000030-1796004621.gz"),
         ] {
             assert_eq!(point("--at", value), point(flag, value), "{flag}");
-            assert_ne!(point("--at", value), RestorePoint::default(), "{flag}");
+            assert_ne!(point("--at", value), v1alpha1::RestorePoint::default(), "{flag}");
         }
     }
 

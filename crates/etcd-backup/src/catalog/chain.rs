@@ -9,32 +9,18 @@ use etcd_storage::{
 };
 use jiff::Timestamp;
 use snapstore::{MIN_REVISION_BUMP, Point, timeline::Timeline};
+use user_input::time_flags::RestorePoint;
 
 use super::{Catalog, Damage, DamageCause, Entry, Fallback, RevisionRange, UnusableSnapshot};
 use crate::snapshot::ReadManifest;
 
-/// The state to restore.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum RestorePoint {
-    #[default]
-    Latest,
-    /// The state directly after this revision.
-    Revision(i64),
-    /// The state at this time.
-    Time(Timestamp),
-    /// The state at the end of the snapshot with this name.
-    Snapshot(String),
-}
-
-impl RestorePoint {
-    /// The place in the history that a listing has to include. A name that is no snapshot's has none, and is refused later.
-    pub(crate) fn in_store(&self) -> Point {
-        match self {
-            Self::Latest => Point::Newest,
-            Self::Revision(revision) => Point::Revision(*revision),
-            Self::Time(time) => Point::Time(*time),
-            Self::Snapshot(name) => name.parse().map_or(Point::Newest, Point::Snapshot),
-        }
+/// The place in the history that a listing has to include. A name that is no snapshot's has none, and is refused later.
+pub(crate) fn in_store(point: &RestorePoint) -> Point {
+    match point {
+        RestorePoint::Latest => Point::Newest,
+        RestorePoint::Revision(revision) => Point::Revision(*revision),
+        RestorePoint::Time(time) => Point::Time(*time),
+        RestorePoint::Snapshot(name) => name.parse().map_or(Point::Newest, Point::Snapshot),
     }
 }
 

@@ -22,7 +22,7 @@ use snapstore::{
     },
 };
 
-use super::{Catalog, Entry, RestorePoint, UnreadManifests};
+use super::{Catalog, Entry, RestorePoint, UnreadManifests, in_store};
 use crate::snapshot::ReadManifest;
 
 const UNPROVEN: &str =
@@ -56,7 +56,7 @@ impl Catalog {
         let named = named.flatten().map(|index| self.attributable_for(index));
         let is_unattributed = |index: usize| self.stored(index).manifest.is_none();
         let reader = Reader {
-            point: point.in_store(),
+            point: in_store(point),
             wanted,
             is_explicit: named.is_some(),
             vouches: of_point.flatten().is_some_and(is_unattributed),

@@ -3,7 +3,7 @@
 use snapstore::{Extent, Timelines, timeline::Wanted};
 
 use super::{destination::Destination, interface::Interface, plan::PinnedPlan, recorded::Recorded};
-use crate::catalog::RestorePoint;
+use crate::catalog::{RestorePoint, in_store};
 
 /// All that a plan depends on besides the store. By default the newest state is restored, if only one can be meant.
 #[derive(Debug, Clone, Default)]
@@ -72,9 +72,9 @@ impl Rules {
 
     /// The part of the store that has the chain, unless that is damaged.
     pub fn extent(&self) -> Extent {
-        let point = self.point.in_store();
+        let point = in_store(&self.point);
         let pinned = self.pinned.as_ref().map(|pinned| pinned.full_snapshot.clone());
-        let start = pinned.map_or_else(|| point.clone(), |full| RestorePoint::Snapshot(full).in_store());
+        let start = pinned.map_or_else(|| point.clone(), |full| in_store(&RestorePoint::Snapshot(full)));
         let timelines = if self.is_default_state() && self.timeline.is_none() && self.pinned.is_none() {
             Timelines::Current {
                 etcd_uid: self.etcd_uid.clone(),

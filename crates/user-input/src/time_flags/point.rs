@@ -16,11 +16,17 @@ const SNAPSHOT_KINDS: [&str; 2] = ["Full-", "Incr-"];
 /// a billion or more, so revisions reach the same magnitude.
 const PLAUSIBLE_AGE: SignedDuration = SignedDuration::from_hours(2 * 365 * 24);
 
-/// A time, a revision or a snapshot. It displays in an absolute form, which [`point`] parses to the same value later.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Point {
-    Time(Timestamp),
+/// A point in the history of a cluster. It displays in an absolute form, which [`point`] parses to the same value later.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum RestorePoint {
+    /// The newest state, which a flag means by its absence.
+    #[default]
+    Latest,
+    /// The state directly after this revision.
     Revision(i64),
+    /// The state at this time.
+    Time(Timestamp),
+    /// The state at the end of the snapshot with this name.
     Snapshot(String),
 }
 
@@ -40,16 +46,16 @@ pub enum InvalidPoint {
 }
 
 /// Reads a revision (`1234`, `rev:1234`), the name of a snapshot, or a [`time`].
-pub fn point(text: &str) -> Result<Point, InvalidPoint> {
+pub fn point(text: &str) -> Result<RestorePoint, InvalidPoint> {
     let text = text.trim();
     if SNAPSHOT_KINDS.iter().any(|kind| text.starts_with(kind)) {
-        return Ok(Point::Snapshot(text.to_owned()));
+        return Ok(RestorePoint::Snapshot(text.to_owned()));
     }
     let marked = text.strip_prefix(REVISION_MARK);
     match marked.unwrap_or(text).parse() {
         Ok(number) if marked.is_none() && is_plausible_time(number) => Err(InvalidPoint::Ambiguous(number)),
-        Ok(revision @ 1..) => Ok(Point::Revision(revision)),
-        Err(_) if marked.is_none() => time(text).map(Point::Time).map_err(|error| match error {
+        Ok(revision @ 1..) => Ok(RestorePoint::Revision(revision)),
+        Err(_) if marked.is_none() => time(text).map(RestorePoint::Time).map_err(|error| match error {
             InvalidTime::Malformed => InvalidPoint::Malformed,
             error => InvalidPoint::Time(error),
         }),
@@ -58,7 +64,7 @@ pub fn point(text: &str) -> Result<Point, InvalidPoint> {
 }
 
 /// Reads a [`point`], or a duration before now, as the flag `--since` of kubectl does.
-pub fn since(text: &str) -> Result<Point, InvalidPoint> {
+pub fn since(text: &str) -> Result<RestorePoint, InvalidPoint> {
     match point(text) {
         Err(InvalidPoint::Malformed) if duration(text).is_ok() => point(&format!("{text} ago")),
         read => read,
@@ -70,9 +76,10 @@ fn is_plausible_time(seconds: i64) -> bool {
         .is_ok_and(|time| time.duration_until(Timestamp::now()).abs() < PLAUSIBLE_AGE)
 }
 
-impl fmt::Display for Point {
+impl fmt::Display for RestorePoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Latest => f.write_str("the newest state"),
             Self::Time(time) => write!(f, "{time}"),
             Self::Revision(revision) => write!(f, "{REVISION_MARK}{revision}"),
             Self::Snapshot(name) => f.write_str(name),
@@ -91,14 +98,14 @@ mod tests {
             "Full-00000000-00000008-1700000000.gz",
         );
         for (text, expected) in [
-            ("7".to_owned(), Point::Revision(7)),
-            ("1000000500".to_owned(), Point::Revision(1_000_000_500)),
-            (format!("rev:{now}"), Point::Revision(now)),
+            ("7".to_owned(), RestorePoint::Revision(7)),
+            ("1000000500".to_owned(), RestorePoint::Revision(1_000_000_500)),
+            (format!("rev:{now}"), RestorePoint::Revision(now)),
             (
                 format!("@{now}"),
-                Point::Time(Timestamp::from_second(now).unwrap()),
+                RestorePoint::Time(Timestamp::from_second(now).unwrap()),
             ),
-            (full.to_owned(), Point::Snapshot(full.to_owned())),
+            (full.to_owned(), RestorePoint::Snapshot(full.to_owned())),
         ] {
             assert_eq!(point(&text).as_ref(), Ok(&expected));
             assert_eq!(point(&expected.to_string()), Ok(expected));
@@ -107,13 +114,13 @@ mod tests {
 
     #[test]
     fn since_also_takes_a_duration() {
-        let Ok(Point::Time(time)) = since("1h") else {
+        let Ok(RestorePoint::Time(time)) = since("1h") else {
             panic!("no time");
         };
         assert_eq!(Timestamp::now().duration_since(time).as_mins(), 60);
         assert_eq!(
             [since("60"), since("soon")],
-            [Ok(Point::Revision(60)), Err(InvalidPoint::Malformed)]
+            [Ok(RestorePoint::Revision(60)), Err(InvalidPoint::Malformed)]
         );
     }
 
