@@ -26,6 +26,7 @@ use std::{
 };
 
 use etcd_client::{Channel, Client, ConnectOptions};
+use futures::future::BoxFuture;
 use tokio::time::timeout;
 use tonic::Status;
 use user_input::saved_text;
@@ -156,22 +157,22 @@ pub fn options() -> ConnectOptions {
 }
 
 /// Connects to any of the URLs.
-pub async fn connect(
-    urls: &[impl AsRef<str>],
+pub fn connect<'a>(
+    urls: &'a [&str],
     options: ConnectOptions,
-    tls: Option<&Tls>,
-) -> Result<Client, EtcdError> {
-    let connecting = async {
+    tls: Option<&'a Tls>,
+) -> BoxFuture<'a, Result<Client, EtcdError>> {
+    let connecting = async move {
         match tls {
             Some(tls) => tls.connect(urls, options).await,
             None => Client::connect(urls, Some(options)).await,
         }
     };
-    call("connect to etcd", CALL_TIMEOUT, connecting).await
+    Box::pin(call("connect to etcd", CALL_TIMEOUT, connecting))
 }
 
 /// A client of the etcd at a Unix socket. It connects at its first call.
-pub async fn connect_socket(socket: &Path) -> Result<Client, EtcdError> {
+pub fn connect_socket(socket: &Path) -> BoxFuture<'_, Result<Client, EtcdError>> {
     let connecting = async {
         let endpoint = tonic::transport::Endpoint::from_shared(format!("unix://{}", socket.display()))?;
         channel::client_on(
@@ -181,7 +182,7 @@ pub async fn connect_socket(socket: &Path) -> Result<Client, EtcdError> {
         )
         .await
     };
-    call("connect to etcd", CALL_TIMEOUT, connecting).await
+    Box::pin(call("connect to etcd", CALL_TIMEOUT, connecting))
 }
 
 /// Reads a file with a certificate, a key or a password.

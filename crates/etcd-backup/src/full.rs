@@ -16,10 +16,10 @@ use etcd_storage::{
     validate::StoredDatabase,
 };
 use file_system::space::{Disk, Reserve};
-
+use futures::future::BoxFuture;
 use tempfile::NamedTempFile;
 use tokio::sync::mpsc;
-use tracing::instrument;
+use tracing::{Instrument as _, info_span};
 
 use crate::etcd::{CALL_TIMEOUT, EtcdError, call};
 
@@ -69,13 +69,12 @@ pub struct SpooledSnapshot {
 }
 
 /// Takes a snapshot of the etcd that `client` is connected to. `limit`: the most bytes that it may take in `temp`.
-#[instrument(name = "fetch", skip_all)]
-pub async fn fetch(
+pub fn fetch(
     mut client: Client,
     compression: Compression,
     temp: &Path,
     limit: Option<u64>,
-) -> Result<SpooledSnapshot, FullError> {
+) -> BoxFuture<'_, Result<SpooledSnapshot, FullError>> {
     let send = |chunks: mpsc::Sender<Vec<u8>>| async move {
         let mut stream = call("start a snapshot", CALL_TIMEOUT, client.snapshot()).await?;
         loop {
@@ -91,7 +90,7 @@ pub async fn fetch(
             }
         }
     };
-    spool_from(send, compression, temp, limit).await
+    Box::pin(spool_from(send, compression, temp, limit).instrument(info_span!("fetch")))
 }
 
 /// Like [`fetch`], from the database of an etcd that has stopped.

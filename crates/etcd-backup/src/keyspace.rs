@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use etcd_client::{Client, GetOptions, KeyValue};
 use etcd_storage::checksum::{Sha256, Sha256Sum};
+use futures::future::BoxFuture;
 
 pub use self::cursor::Cursor;
 use crate::etcd::{EtcdError, Fault, call_on_keys};
@@ -29,7 +30,11 @@ pub struct KeyspaceHash {
 }
 
 /// Reads all keys at a positive `revision`, which the member must have applied.
-pub async fn hash(client: &Client, revision: i64) -> Result<KeyspaceHash, EtcdError> {
+pub fn hash(client: &Client, revision: i64) -> BoxFuture<'_, Result<KeyspaceHash, EtcdError>> {
+    Box::pin(hash_pages(client, revision))
+}
+
+async fn hash_pages(client: &Client, revision: i64) -> Result<KeyspaceHash, EtcdError> {
     let (mut hasher, mut keys) = (Sha256::default(), 0);
     let (mut next, mut limit) = (Some(Cursor::at(vec![0])), 1_usize);
     while let Some(cursor) = &next {

@@ -42,7 +42,7 @@ impl fmt::Debug for Password {
 impl Endpoint {
     /// Connects and logs in. Like etcdctl, it goes on without the password while authentication is off.
     pub async fn connect(&self) -> Result<Client, EtcdError> {
-        let (urls, tls) = ([&self.url], self.read_tls().await?);
+        let (urls, tls) = ([self.url.as_str()], self.read_tls().await?);
         if let Some(Password { user, secret }) = &self.password {
             let login = options().with_user(user, secret).with_auto_token_refresh(true);
             match connect(&urls, login, tls.as_ref()).await {
@@ -58,7 +58,7 @@ impl Endpoint {
         let tls = self.read_tls().await?;
         let ask = async {
             let channel = match tls {
-                Some(tls) => tls.open(&[&self.url])?.0,
+                Some(tls) => tls.open(&[self.url.as_str()])?.0,
                 None => {
                     Channel::Tonic(tonic::transport::Endpoint::from_shared(self.url.clone())?.connect_lazy())
                 }

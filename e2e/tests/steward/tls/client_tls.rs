@@ -115,7 +115,7 @@ async fn a_snapshot_on_a_connection_from_before_authentication_is_a_refused_logi
         let mut rig = Rig::new(Setup::without_backups(1, etcd))?;
         start_with(&mut rig, &certificates, true)?;
         wait_until_served(&rig, true).await?;
-        let mut client = connect(&[rig.members[0].client_url()], options(), Some(&tls)).await?;
+        let mut client = connect(&[&rig.members[0].client_url()], options(), Some(&tls)).await?;
         client.user_add(user, "password", None).await?;
         client.user_add("root", "password", None).await?;
         client.user_grant_role("root", "root").await?;
