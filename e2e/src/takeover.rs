@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use api::{
-    takeover::{is_pod_of_etcd_druid, taken_over},
+    takeover::{TAKEN_OVER, is_pod_of_etcd_druid},
     v1alpha1::Etcd,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -93,7 +93,7 @@ impl MovingEtcd {
     /// Waits until the condition `TakenOver` has this reason.
     pub async fn wait_for(&self, reason: &str) -> Result<()> {
         let has_reason = |etcd: &Etcd| {
-            etcd.condition(taken_over::TYPE)
+            etcd.condition(TAKEN_OVER)
                 .is_some_and(|found| found.reason == reason)
         };
         self.ns

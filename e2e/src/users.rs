@@ -1,7 +1,7 @@
 //! EtcdUsers of the Etcd `t1`.
 
 use api::{
-    conditions::user_ready,
+    conditions::USER_READY,
     v1alpha1::{EtcdUser, find_condition},
 };
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ impl TestNamespace {
     pub async fn wait_for_user(&self, name: &str, reason: &'static str) -> anyhow::Result<()> {
         let has_reason = move |user: &EtcdUser| {
             let conditions = user.status.as_ref().map_or(&[][..], |status| &status.conditions);
-            find_condition(conditions, user_ready::TYPE).is_some_and(|ready| ready.reason == reason)
+            find_condition(conditions, USER_READY).is_some_and(|ready| ready.reason == reason)
         };
         self.wait_until(name, reason, has_reason).await.map(drop)
     }

@@ -5,15 +5,11 @@
 use reason_codes::Reason;
 
 /// `Ready` of an Etcd: enough members serve to have a quorum.
-pub mod ready {
-    pub const TYPE: &str = "Ready";
-}
+pub const READY: &str = "Ready";
 
 /// `Reconciling` of an Etcd: it isn't yet what its spec asks for. Helm 4 and Flux wait while it is there. It is never False,
 /// and has the reason of the error or the condition that is in the way.
-pub mod reconciling {
-    pub const TYPE: &str = "Reconciling";
-}
+pub const RECONCILING: &str = "Reconciling";
 
 /// Codes in `lastErrors` of an Etcd for what keeps a member from serving. `Ready` may have them as its reason.
 pub const MEMBER_FAULTS: [Reason; 10] = [
@@ -33,86 +29,56 @@ pub const MEMBER_FAULTS: [Reason; 10] = [
 pub const HIBERNATION_ERRORS: [Reason; 2] = [Reason::FinalSnapshotFailed, Reason::FinalSnapshotTimedOut];
 
 /// `PolicyMet` of an Etcd: the installation's policy allows its spec. Absent until there is a violation.
-pub mod policy_met {
-    pub const TYPE: &str = "PolicyMet";
-}
+pub const POLICY_MET: &str = "PolicyMet";
 
 /// `MembersSpread` of an Etcd: the quorum survives the loss of any node. Absent for one or two members.
-pub mod members_spread {
-    pub const TYPE: &str = "MembersSpread";
-}
+pub const MEMBERS_SPREAD: &str = "MembersSpread";
 
 /// `AllMembersReady` of an Etcd: every wanted member is there and serves.
-pub mod all_members_ready {
-    pub const TYPE: &str = "AllMembersReady";
-}
+pub const ALL_MEMBERS_READY: &str = "AllMembersReady";
 
 /// `AllMembersUpdated` of an Etcd: every member runs the wanted template and configuration.
-pub mod all_members_updated {
-    pub const TYPE: &str = "AllMembersUpdated";
-}
+pub const ALL_MEMBERS_UPDATED: &str = "AllMembersUpdated";
 
 /// `BackupReady` of an Etcd: what should be in the object store is there. Absent without a store.
-pub mod backup_ready {
-    pub const TYPE: &str = "BackupReady";
-    /// The part about full snapshots.
-    pub const FULL_TYPE: &str = "FullBackupReady";
-    /// The part about delta snapshots.
-    pub const DELTA_TYPE: &str = "DeltaBackupReady";
-}
+pub const BACKUP_READY: &str = "BackupReady";
+/// The part about full snapshots.
+pub const FULL_BACKUP_READY: &str = "FullBackupReady";
+/// The part about delta snapshots.
+pub const DELTA_BACKUP_READY: &str = "DeltaBackupReady";
 
 /// `DataVolumesReady` of an Etcd: each member has its own volume.
-pub mod data_volumes_ready {
-    pub const TYPE: &str = "DataVolumesReady";
-}
+pub const DATA_VOLUMES_READY: &str = "DataVolumesReady";
 
 /// `ClusterIDMismatch` of an Etcd: members belong to different clusters. True is bad.
-pub mod cluster_id_mismatch {
-    pub const TYPE: &str = "ClusterIDMismatch";
-}
+pub const CLUSTER_ID_MISMATCH: &str = "ClusterIDMismatch";
 
 /// `NoAlarms` of an Etcd: etcd has raised no alarm.
-pub mod no_alarms {
-    pub const TYPE: &str = "NoAlarms";
-}
+pub const NO_ALARMS: &str = "NoAlarms";
 
 /// `HistoryCompacted` of an Etcd and of its EtcdMembers: a steward compacts etcd's history when that is due. Absent if
 /// the spec keeps all history.
-pub mod history_compacted {
-    pub const TYPE: &str = "HistoryCompacted";
-}
+pub const HISTORY_COMPACTED: &str = "HistoryCompacted";
 
 /// `BootstrappedWithExistingCluster` of an Etcd: it has joined the cluster that its spec names. Absent if
 /// unused.
-pub mod bootstrapped_with_existing_cluster {
-    pub const TYPE: &str = "BootstrappedWithExistingCluster";
-}
+pub const BOOTSTRAPPED_WITH_EXISTING_CLUSTER: &str = "BootstrappedWithExistingCluster";
 
 /// `ScaleOperationComplete` of an Etcd: no members have yet to join or leave. The words are etcd-druid's, since Gardener waits
 /// for them.
-pub mod scale_operation_complete {
-    pub const TYPE: &str = "ScaleOperationComplete";
-}
+pub const SCALE_OPERATION_COMPLETE: &str = "ScaleOperationComplete";
 
 /// `RestoredFromSource` of an Etcd: its cluster began with the backups of `spec.restoreFrom`. Absent without that field.
-pub mod restored_from_source {
-    pub const TYPE: &str = "RestoredFromSource";
-}
+pub const RESTORED_FROM_SOURCE: &str = "RestoredFromSource";
 
 /// `LastSnapshotCompactionSucceeded` of an Etcd, written by the compaction-controller.
-pub mod compaction {
-    pub const TYPE: &str = "LastSnapshotCompactionSucceeded";
-}
+pub const COMPACTION_SUCCEEDED: &str = "LastSnapshotCompactionSucceeded";
 
 /// `TLSReady` of an Etcd: every certificate that it needs is there, fits and isn't about to expire.
-pub mod tls_ready {
-    pub const TYPE: &str = "TLSReady";
-}
+pub const TLS_READY: &str = "TLSReady";
 
 /// Exists only while etcd's metrics show a delay, and is False then.
-pub mod members_responsive {
-    pub const TYPE: &str = "MembersResponsive";
-}
+pub const MEMBERS_RESPONSIVE: &str = "MembersResponsive";
 
 /// Conditions of an EtcdMember.
 pub mod member {
@@ -158,9 +124,7 @@ pub const SILENT_MEMBER: [Reason; 3] = [
 ];
 
 /// `Ready` of an EtcdUser: its Secret gives access to its keys, and to no others. An error's reason may stand here too.
-pub mod user_ready {
-    pub const TYPE: &str = "Ready";
-}
+pub const USER_READY: &str = "Ready";
 
 /// Conditions of EtcdOpsTask and EtcdCopyBackupsTask.
 pub mod task {

@@ -23,7 +23,7 @@ use reason_codes::Reason;
 use serde::Serialize;
 
 use crate::{
-    conditions::{all_members_updated, backup_ready, compaction, member, ready},
+    conditions::{ALL_MEMBERS_UPDATED, BACKUP_READY, COMPACTION_SUCCEEDED, READY, member},
     labels::annotation,
     v1alpha1::{CauseType, Condition, Etcd, MemberRole, MemberSnapshots, MemberStatus},
 };
@@ -51,7 +51,7 @@ pub enum BackupState {
 impl BackupState {
     /// `of_leader` is from the record of the member that [`serving_leader`] names.
     pub fn of(etcd: &Etcd, of_leader: Option<&MemberSnapshots>, now: Timestamp) -> Self {
-        let condition = match (etcd.spec.backup_store(), etcd.condition(backup_ready::TYPE)) {
+        let condition = match (etcd.spec.backup_store(), etcd.condition(BACKUP_READY)) {
             (Ok(None), _) => return Self::NoStore,
             (Ok(Some(_)), Some(condition)) => condition,
             _ => return Self::Unknown,
@@ -99,8 +99,8 @@ pub fn serving_leader(etcd: &Etcd) -> Option<&str> {
 /// Whether the backups work, and had every write when the leader last reported.
 pub fn are_backups_current(etcd: &Etcd, of_leader: Option<&MemberSnapshots>) -> bool {
     let is_true = |type_: &str| etcd.condition(type_).is_some_and(Condition::is_true);
-    is_true(ready::TYPE)
-        && is_true(backup_ready::TYPE)
+    is_true(READY)
+        && is_true(BACKUP_READY)
         && of_leader.is_some_and(|report| report.uncovered_revisions == Some(0))
 }
 
@@ -129,7 +129,7 @@ fn may_not_restore(etcd: &Etcd, condition: &Condition) -> bool {
         .and_then(|status| status.backup_proof.as_ref());
     let verified = etcd.condition(member::BACKUP_VERIFIED);
     // `BackupReady` doesn't repeat a failed compaction in hibernation, or while it has a failure of its own.
-    let compacted = etcd.condition(compaction::TYPE);
+    let compacted = etcd.condition(COMPACTION_SUCCEEDED);
     proof.is_some_and(|proof| proof.verdict.is_failure())
         || verified.is_some_and(|verified| !verified.is_true())
         || compacted.is_some_and(|compacted| compacted.reason == Reason::ChainDamaged)
@@ -180,10 +180,7 @@ impl UpdateState {
         let is_suspended = etcd
             .annotations()
             .contains_key(annotation::SUSPEND_SPEC_RECONCILE);
-        match etcd
-            .condition(all_members_updated::TYPE)
-            .filter(|_| !is_suspended)
-        {
+        match etcd.condition(ALL_MEMBERS_UPDATED).filter(|_| !is_suspended) {
             Some(updated) if updated.is_false() => match Reason::parse(&updated.reason) {
                 Some(Reason::UpdatePending) => Self::Pending,
                 Some(Reason::NotAllMembersUpdated | Reason::NotChecked) => Self::Updating,

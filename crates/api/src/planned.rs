@@ -32,11 +32,11 @@ use serde::Serialize;
 use self::announcement::AnnouncedStop;
 pub use self::passing::{Passing, is_expected_wait};
 use crate::{
-    conditions::{all_members_ready, all_members_updated, member, ready},
+    conditions::{ALL_MEMBERS_READY, ALL_MEMBERS_UPDATED, READY, member},
     labels::annotation,
     names,
     quorum::majority,
-    takeover::taken_over,
+    takeover::TAKEN_OVER,
     v1alpha1::{
         Condition, Etcd, EtcdMember, EtcdMemberSummary, EtcdOpsTask, LastError, LastOperationState,
         MemberStatus, MembershipChange, TaskState, find_condition,
@@ -202,10 +202,10 @@ impl Situation<'_> {
         let wakes_up = etcd.spec.replicas > 0
             && etcd.status.as_ref().and_then(|status| status.had_quorum) == Some(false);
         let has_just_started = etcd
-            .condition(ready::TYPE)
+            .condition(READY)
             .is_some_and(|ready| ready.is_true() && has_changed(ready, FAULT_GRACE_PERIOD));
         let were_all_ready = etcd
-            .condition(all_members_ready::TYPE)
+            .condition(ALL_MEMBERS_READY)
             .is_some_and(|all| all.is_true() || has_changed(all, RESTART_TIMEOUT));
         (wakes_up || has_just_started || (misses_members && were_all_ready))
             .then_some(PlannedChange::Starting.within(RESTART_TIMEOUT))
@@ -229,7 +229,7 @@ impl Situation<'_> {
                 .any(|error| Reason::is_among(&error.code, &HIBERNATION_ERRORS));
             return (status.replicas > Some(0) && !has_failed).then_some(PlannedChange::Hibernating);
         }
-        match [taken_over::TYPE, ready::TYPE].map(|type_| Reason::parse(self.reason(type_))) {
+        match [TAKEN_OVER, READY].map(|type_| Reason::parse(self.reason(type_))) {
             _ if self.errors().next().is_some() => None,
             [Some(Reason::TakingOver | Reason::MembersStarting), _] => Some(PlannedChange::TakingOver),
             [Some(Reason::HandingBack), _] => Some(PlannedChange::HandingBack),
@@ -345,7 +345,7 @@ impl Situation<'_> {
 
     /// A cluster that forms or wakes up has a quorum before its last members serve.
     fn is_latecomer(self, down: &EtcdMemberSummary) -> bool {
-        let quorum = self.etcd.condition(ready::TYPE).filter(|ready| ready.is_true());
+        let quorum = self.etcd.condition(READY).filter(|ready| ready.is_true());
         let times = down
             .last_transition_time
             .as_ref()
@@ -387,7 +387,7 @@ impl Situation<'_> {
     /// Whether the members get a new template or configuration. The custodian may report an edit before the etcd-controller
     /// has finished its first reconcile of it.
     fn is_outdated(self) -> bool {
-        self.reason(all_members_updated::TYPE) == Reason::NotAllMembersUpdated
+        self.reason(ALL_MEMBERS_UPDATED) == Reason::NotAllMembersUpdated
             && (self.is_carried_out() || self.newly_reported_update().is_some())
     }
 
@@ -441,7 +441,7 @@ impl<'a> Situation<'a> {
 
     /// The condition `AllMembersUpdated`, if its status has just changed.
     fn newly_reported_update(self) -> Option<&'a Condition> {
-        let updated = self.etcd.condition(all_members_updated::TYPE)?;
+        let updated = self.etcd.condition(ALL_MEMBERS_UPDATED)?;
         self.is_within(updated.last_transition_time.as_ref(), MAX_STATUS_LAG)
             .then_some(updated)
     }

@@ -23,7 +23,7 @@ use crate::{
         CLASS, OPERATOR_LABEL,
         annotation::{DISABLE_RUNTIME_COMPONENTS, REMOVE_OLD_MEMBERS, RETAINED, SUSPEND_SPEC_RECONCILE},
     },
-    takeover::{Operator, taken_over},
+    takeover::{Operator, TAKEN_OVER},
     v1alpha1::{Condition, Etcd, Retained},
 };
 
@@ -104,7 +104,7 @@ impl Etcd {
         let last = self.retained().and_then(|last| last.labels.get(OPERATOR_LABEL));
         self.wanted_operator() == Some(Operator::EtcdDruid)
             && last.is_none_or(String::is_empty)
-            && self.condition(taken_over::TYPE).is_none_or(Condition::is_false)
+            && self.condition(TAKEN_OVER).is_none_or(Condition::is_false)
     }
 }
 

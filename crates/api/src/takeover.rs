@@ -40,19 +40,13 @@ const SIDECAR_IMAGES: [&str; 2] = ["etcdbrctl", "etcd-backup-restore"];
 pub const STOPPED_AFTER: Duration = Duration::from_secs(45);
 
 /// Whether Druid runs a cluster that etcd-druid has created. Absent for other clusters.
-pub mod taken_over {
-    pub const TYPE: &str = "TakenOver";
-}
+pub const TAKEN_OVER: &str = "TakenOver";
 
 /// Whether etcd-druid keeps away from a cluster of Druid. Absent until it hasn't.
-pub mod sole_operator {
-    pub const TYPE: &str = "SoleOperator";
-}
+pub const SOLE_OPERATOR: &str = "SoleOperator";
 
 /// Only present, and false, while the spec names images of etcd-druid.
-pub mod images_as_specified {
-    pub const TYPE: &str = "ImagesAsSpecified";
-}
+pub const IMAGES_AS_SPECIFIED: &str = "ImagesAsSpecified";
 
 /// The values of [`OPERATOR_LABEL`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,7 +85,7 @@ impl Etcd {
         if self.spec.external_members_field().is_some() {
             return true;
         }
-        if let Some(condition) = self.condition(taken_over::TYPE) {
+        if let Some(condition) = self.condition(TAKEN_OVER) {
             return condition.is_false();
         }
         // Until the etcd-controller has set the condition, the status shows who wrote it: only etcd-druid sets
@@ -196,11 +190,8 @@ mod tests {
         for (conditions, expected) in [
             (json!([]), false),
             (json!([theirs]), true),
-            (
-                json!([theirs, {"type": taken_over::TYPE, "status": "True"}]),
-                false,
-            ),
-            (json!([{"type": taken_over::TYPE, "status": "False"}]), true),
+            (json!([theirs, {"type": TAKEN_OVER, "status": "True"}]), false),
+            (json!([{"type": TAKEN_OVER, "status": "False"}]), true),
         ] {
             let mut etcd = Etcd::new("main", EtcdSpec::default());
             etcd.status = serde_json::from_value(json!({"conditions": conditions})).unwrap();

@@ -2,7 +2,7 @@
 
 use api::{
     Namespaced,
-    conditions::compaction as condition,
+    conditions::COMPACTION_SUCCEEDED,
     names,
     v1alpha1::{Condition, ConditionStatus, Etcd},
 };
@@ -60,7 +60,7 @@ pub async fn job_blocked(context: &Context, etcd: &Etcd, blocked: &Blocked) -> R
     )
     .await?;
     if etcd
-        .condition(condition::TYPE)
+        .condition(COMPACTION_SUCCEEDED)
         .is_none_or(|old| old.reason != blocked.reason)
     {
         context
@@ -156,7 +156,8 @@ pub async fn backups_switched_off(context: &Context, etcd: &Etcd) -> Result<(), 
 
 /// Whether the last compaction or full snapshot is reported as failed.
 pub fn is_failed(etcd: &Etcd) -> bool {
-    etcd.condition(condition::TYPE).is_some_and(Condition::is_false)
+    etcd.condition(COMPACTION_SUCCEEDED)
+        .is_some_and(Condition::is_false)
 }
 
 async fn write_condition(
@@ -167,7 +168,7 @@ async fn write_condition(
     message: &str,
 ) -> Result<(), ApplyError> {
     let old = etcd.status.as_ref().map(|status| status.conditions.as_slice());
-    let condition = Condition::new(condition::TYPE, status, reason, message)
+    let condition = Condition::new(COMPACTION_SUCCEEDED, status, reason, message)
         .observed(etcd.metadata.generation)
         .since(old.unwrap_or_default(), Timestamp::now());
     let status = json!({"conditions": [condition]});

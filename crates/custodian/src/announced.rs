@@ -17,7 +17,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use api::{
-    conditions::backup_ready,
+    conditions::BACKUP_READY,
     planned::{Passing, RESTART_TIMEOUT, Situation, Symptom},
     v1alpha1::{Etcd, EtcdStatus, MemberStatus, find_condition},
 };
@@ -119,7 +119,7 @@ impl Change<'_> {
         }
         let reason = match warning.reason {
             Reason::QuorumLost => warning.reason.as_str(),
-            _ => &find_condition(&self.after.conditions, backup_ready::TYPE)?.reason,
+            _ => &find_condition(&self.after.conditions, BACKUP_READY)?.reason,
         };
         // A member's announcement may be gone before it serves again, so its deferred Warning stands in for it.
         let is_deferred = |name: &String| deferred.keys().any(|key| key.member.as_ref() == Some(name));

@@ -27,7 +27,7 @@ use std::time::Duration;
 use api::{
     backup_access::{BackupAccess, Mismatch},
     conditions::{
-        backup_ready, compaction,
+        BACKUP_READY, COMPACTION_SUCCEEDED, DELTA_BACKUP_READY, FULL_BACKUP_READY,
         member::{BACKUP_PLAUSIBLE, BACKUP_VERIFIED, SECONDARY_BACKUP_READY},
     },
     v1alpha1::{
@@ -88,7 +88,7 @@ pub fn assess(
     let newest = newest_backups(&reported, access.as_ref(), previous, hibernates);
     let mismatch = compare(access.as_ref(), newest.chain.as_ref());
 
-    let before = find_condition(&previous.conditions, backup_ready::TYPE);
+    let before = find_condition(&previous.conditions, BACKUP_READY);
     let schedule::Timeliness {
         ready: in_time,
         by_type,
@@ -98,17 +98,17 @@ pub fn assess(
         // A running backup owner ends a mismatch by beginning a new chain. If that fails, its error is more useful than
         // the mismatch, so the last arm reports it.
         (Some(mismatch), _) if hibernates || !is_failure(&in_time) => {
-            mismatched(backup_ready::TYPE, mismatch, hibernates)
+            mismatched(BACKUP_READY, mismatch, hibernates)
         }
-        (_, Some(up_to_date)) => hibernated(backup_ready::TYPE, up_to_date.clone()),
+        (_, Some(up_to_date)) => hibernated(BACKUP_READY, up_to_date.clone()),
         (_, None) => not_encrypted(spec, members).unwrap_or(in_time),
     };
     let owner = backup_owner(members).and_then(|owner| owner.reported);
     // `FullBackupReady` and `DeltaBackupReady` repeat `BackupReady` in a hibernation, a mismatch or a failure. But if
     // only one type of snapshot fails, the other type keeps its own condition.
     let unaffected = match owner.and_then(|owner| owner.snapshots.failing_type.as_ref()) {
-        Some(SnapshotType::Full) => Some(backup_ready::DELTA_TYPE),
-        Some(SnapshotType::Delta) => Some(backup_ready::FULL_TYPE),
+        Some(SnapshotType::Full) => Some(DELTA_BACKUP_READY),
+        Some(SnapshotType::Delta) => Some(FULL_BACKUP_READY),
         _ => None,
     };
     let applies_to_both_types = hibernates || mismatch.is_some();
@@ -150,9 +150,9 @@ pub fn assess(
 /// `BackupReady` still decides whether its claims are deleted.
 fn last_health(previous: &EtcdStatus) -> BackupHealth {
     let types = [
-        backup_ready::TYPE,
-        backup_ready::FULL_TYPE,
-        backup_ready::DELTA_TYPE,
+        BACKUP_READY,
+        FULL_BACKUP_READY,
+        DELTA_BACKUP_READY,
         BACKUP_VERIFIED,
         BACKUP_PLAUSIBLE,
         SECONDARY_BACKUP_READY,
@@ -204,8 +204,7 @@ fn newest_backups(
             up_to_date: Some(status),
             ..
         }) => status.clone(),
-        _ => find_condition(&previous.conditions, backup_ready::TYPE)
-            .map_or(Unknown, |last| last.status.clone()),
+        _ => find_condition(&previous.conditions, BACKUP_READY).map_or(Unknown, |last| last.status.clone()),
     });
     NewestBackups {
         chain: reported
@@ -296,7 +295,7 @@ fn not_encrypted(spec: &EtcdSpec, members: &[AssessedMember<'_>]) -> Option<Cond
              stores unencrypted snapshots, or none",
             owner.observed.name
         );
-        Condition::new(backup_ready::TYPE, False, Reason::NotEncrypted, message)
+        Condition::new(BACKUP_READY, False, Reason::NotEncrypted, message)
     })
 }
 
@@ -305,7 +304,7 @@ fn not_encrypted(spec: &EtcdSpec, members: &[AssessedMember<'_>]) -> Option<Cond
 fn with_compaction(mut backup: Condition, cluster: &ObservedCluster) -> Condition {
     let failed = cluster
         .etcd
-        .condition(compaction::TYPE)
+        .condition(COMPACTION_SUCCEEDED)
         .filter(|last| last.is_false());
     let Some(failed) = failed.filter(|_| !backup.is_false()) else {
         return backup;
@@ -332,7 +331,7 @@ fn limit_updates(mut health: BackupHealth, previous: &EtcdStatus, now: Timestamp
         .filter(|time| is_possible(time.0, now))
         .map_or(now, |time| saturating_add(time.0, MIN_UPDATE_INTERVAL));
     let has_succeeded =
-        |ready: &Condition| ready.type_ == backup_ready::TYPE && ready.reason == Reason::BackupSucceeded;
+        |ready: &Condition| ready.type_ == BACKUP_READY && ready.reason == Reason::BackupSucceeded;
     if now < next_update
         && health.newest == previous.newest_backups
         && let Some(before) = previous.conditions.iter().find(|ready| has_succeeded(ready))

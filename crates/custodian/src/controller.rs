@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use api::{
     Namespaced,
-    conditions::{all_members_ready, all_members_updated, ready},
+    conditions::{ALL_MEMBERS_READY, ALL_MEMBERS_UPDATED, READY},
     labels::{self, annotation, component},
     v1alpha1::{Condition, Etcd, EtcdMember, EtcdStatus, MemberStatus, find_condition},
 };
@@ -259,7 +259,7 @@ impl Reconciler for Custodian {
     }
 
     fn unknown_if_undecodable(_: &[Condition]) -> &'static [&'static str] {
-        &[ready::TYPE, all_members_ready::TYPE]
+        &[READY, ALL_MEMBERS_READY]
     }
 }
 
@@ -294,7 +294,7 @@ impl Custodian {
         status: &EtcdStatus,
     ) -> Result<Change, ApplyError> {
         let is_updated = |status: &EtcdStatus| {
-            find_condition(&status.conditions, all_members_updated::TYPE).is_some_and(Condition::is_true)
+            find_condition(&status.conditions, ALL_MEMBERS_UPDATED).is_some_and(Condition::is_true)
         };
         let (applier, fields) = (
             &self.context.applier,

@@ -15,7 +15,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use api::{
-    conditions::{data_volumes_ready, member as member_condition},
+    conditions::{DATA_VOLUMES_READY, member as member_condition},
     labels::annotation,
     quantity,
     v1alpha1::{Cause, Condition, ConditionStatus, Etcd, EtcdSpec, EtcdStatus, VolumesSummary},
@@ -113,7 +113,7 @@ pub(crate) fn data_volumes_ready(
     let Some(worst) = findings.iter().map(|(finding, ..)| *finding).max() else {
         let message = "each member's volume is bound";
         return Condition::new(
-            data_volumes_ready::TYPE,
+            DATA_VOLUMES_READY,
             ConditionStatus::True,
             Reason::VolumesBound,
             message,
@@ -125,7 +125,7 @@ pub(crate) fn data_volumes_ready(
         .collect();
     let affected = findings.iter().filter(|(finding, ..)| *finding == worst);
     Condition::new(
-        data_volumes_ready::TYPE,
+        DATA_VOLUMES_READY,
         worst.status(),
         worst.reason(),
         details.join("; "),

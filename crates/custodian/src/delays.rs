@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use api::{
-    conditions::members_responsive,
+    conditions::MEMBERS_RESPONSIVE,
     v1alpha1::{Cause, Condition, ConditionStatus},
 };
 use reason_codes::Reason;
@@ -48,7 +48,7 @@ pub(crate) fn members_responsive(members: &[AssessedMember<'_>]) -> Option<Condi
         );
         (Reason::SlowDisk, slow_disks, message)
     };
-    let condition = Condition::new(members_responsive::TYPE, ConditionStatus::False, reason, message);
+    let condition = Condition::new(MEMBERS_RESPONSIVE, ConditionStatus::False, reason, message);
     Some(condition.because(Cause::of_members(names)))
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::{
     conditions::member::READY,
     labels::annotation,
-    takeover::images_as_specified,
+    takeover::IMAGES_AS_SPECIFIED,
     v1alpha1::{
         Condition, ConditionStatus, EtcdMember, EtcdMemberSpec, EtcdMemberStatus, EtcdSpec, MemberRole,
         MemberSnapshots, SnapshotInfo,
@@ -92,7 +92,7 @@ pub(crate) fn replaced_images(spec: &EtcdSpec) -> Option<Condition> {
         let message =
             format!("the pods run Druid's default image instead of the etcd-druid image named in {fields}");
         Condition::new(
-            images_as_specified::TYPE,
+            IMAGES_AS_SPECIFIED,
             ConditionStatus::True,
             Reason::DefaultImagesUsed,
             message,

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 
 use api::{
     AppliedState, Namespaced as _, RecoveryOrder,
-    conditions::{SILENT_MEMBER, all_members_ready, all_members_updated, cluster_id_mismatch},
+    conditions::{ALL_MEMBERS_READY, ALL_MEMBERS_UPDATED, CLUSTER_ID_MISMATCH, SILENT_MEMBER},
     labels,
     v1alpha1::{Condition, ConditionStatus, LastError, MemberStatus},
 };
@@ -35,10 +35,10 @@ use crate::{
 /// `AllMembersReady`: whether every wanted member serves.
 pub fn all_members_ready(cluster: &ObservedCluster, members: &[AssessedMember<'_>]) -> Condition {
     let condition =
-        |status, reason, message: String| Condition::new(all_members_ready::TYPE, status, reason, message);
+        |status, reason, message: String| Condition::new(ALL_MEMBERS_READY, status, reason, message);
     if !has_formed(cluster, members) {
         let (reason, message) = why_not_formed(cluster);
-        return Condition::new(all_members_ready::TYPE, ConditionStatus::Unknown, reason, message);
+        return Condition::new(ALL_MEMBERS_READY, ConditionStatus::Unknown, reason, message);
     }
     let wanted = cluster.wanted_members();
     let serving = ready_members(cluster, members);
@@ -65,7 +65,7 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
         return match cluster.reconcile_error() {
             Some(error) => not_reconciled(ConditionStatus::False, error),
             None => Condition::new(
-                all_members_updated::TYPE,
+                ALL_MEMBERS_UPDATED,
                 ConditionStatus::Unknown,
                 Reason::StatefulSetNotFound,
                 "the StatefulSet doesn't exist",
@@ -114,7 +114,7 @@ pub fn all_members_updated(cluster: &ObservedCluster, members: &[AssessedMember<
             cluster.etcd.name_any()
         );
         let reason = Reason::UpdatePending;
-        Condition::new(all_members_updated::TYPE, ConditionStatus::False, reason, message)
+        Condition::new(ALL_MEMBERS_UPDATED, ConditionStatus::False, reason, message)
     } else if let Some(error) = cluster.reconcile_error() {
         not_reconciled(ConditionStatus::False, error)
     } else {
@@ -143,24 +143,24 @@ fn with_newest_template(cluster: &ObservedCluster, message: String) -> Condition
         ));
     }
     let reason = Reason::AllMembersUpdated;
-    Condition::new(all_members_updated::TYPE, ConditionStatus::True, reason, message)
+    Condition::new(ALL_MEMBERS_UPDATED, ConditionStatus::True, reason, message)
 }
 
 fn not_updated(message: String) -> Condition {
     let reason = Reason::NotAllMembersUpdated;
-    Condition::new(all_members_updated::TYPE, ConditionStatus::False, reason, message)
+    Condition::new(ALL_MEMBERS_UPDATED, ConditionStatus::False, reason, message)
 }
 
 /// `AllMembersUpdated` after an error of the etcd-controller, with its code as the reason.
 fn not_reconciled(status: ConditionStatus, error: &LastError) -> Condition {
     let message = format!("the Etcd isn't fully reconciled: {}", error.description);
-    Condition::new(all_members_updated::TYPE, status, &error.code, message)
+    Condition::new(ALL_MEMBERS_UPDATED, status, &error.code, message)
 }
 
 /// `ClusterIDMismatch`: whether members belong to different clusters. Unknown members don't count.
 pub fn cluster_id_mismatch(members: &[AssessedMember<'_>]) -> Condition {
     let condition =
-        |status, reason, message: String| Condition::new(cluster_id_mismatch::TYPE, status, reason, message);
+        |status, reason, message: String| Condition::new(CLUSTER_ID_MISMATCH, status, reason, message);
     match cluster_ids(members).len() {
         0 => condition(
             ConditionStatus::Unknown,

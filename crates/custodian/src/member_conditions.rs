@@ -2,7 +2,7 @@
 //! cluster, and alarms are raised for single members. Pure.
 
 use api::{
-    conditions::{history_compacted, no_alarms},
+    conditions::{HISTORY_COMPACTED, NO_ALARMS},
     v1alpha1::{Cause, Condition, ConditionStatus, EtcdMemberStatus},
 };
 use reason_codes::Reason;
@@ -23,7 +23,7 @@ pub(crate) fn of_owner(members: &[AssessedMember<'_>], type_: &str) -> Option<Co
 /// `HistoryCompacted`: whether any steward compacts the history. `None` if that isn't known, because a serving
 /// member doesn't report the condition: its steward has just started, keeps all history, or lets etcd compact.
 pub(crate) fn history_compacted(members: &[AssessedMember<'_>]) -> Option<Condition> {
-    let type_ = history_compacted::TYPE;
+    let type_ = HISTORY_COMPACTED;
     let serving = || members.iter().filter(|member| member.is_ready());
     let reports = || serving().filter_map(|member| Some((member.name(), member.condition(type_)?)));
     if let Some((_, working)) = reports().find(|(_, report)| report.is_true()) {
@@ -73,7 +73,7 @@ pub(crate) fn no_alarms(members: &[AssessedMember<'_>]) -> Option<Condition> {
     alarms.sort_unstable();
     let Some((first, _)) = alarms.first() else {
         return Some(Condition::new(
-            no_alarms::TYPE,
+            NO_ALARMS,
             ConditionStatus::True,
             Reason::NoAlarms,
             "no alarm is raised",
@@ -91,10 +91,5 @@ pub(crate) fn no_alarms(members: &[AssessedMember<'_>]) -> Option<Condition> {
     let still_full = reported().find_map(|(_, status)| status.still_full.as_ref());
     let cause = still_full.map_or_default(|why| format!("; {why}"));
     let message = format!("etcd has raised {}{cause}", list.join(", "));
-    Some(Condition::new(
-        no_alarms::TYPE,
-        ConditionStatus::False,
-        reason,
-        message,
-    ))
+    Some(Condition::new(NO_ALARMS, ConditionStatus::False, reason, message))
 }

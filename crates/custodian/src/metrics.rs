@@ -3,7 +3,7 @@
 
 use api::{
     Namespaced,
-    conditions::ready,
+    conditions::READY,
     fleet::{self, BackupState, UpdateState},
     member_record,
     v1alpha1::{BackupProof, ConditionStatus, Etcd, EtcdMember, EtcdStatus, find_condition},
@@ -148,14 +148,14 @@ fn proof_due(etcd: &Etcd) -> Option<i64> {
     let proven = proof(etcd).and_then(|proof| proof.last_proven_time.clone());
     // A cluster that has just woken up had no chance to be proven.
     let ready = etcd
-        .condition(ready::TYPE)
+        .condition(READY)
         .and_then(|ready| ready.last_transition_time.clone());
     let since = proven.max(ready).max(etcd.creation_timestamp())?;
     Some(schedule.next_after(since.0)?.as_second())
 }
 
 fn quorate(status: &EtcdStatus) -> Option<i64> {
-    match find_condition(&status.conditions, ready::TYPE)?.status {
+    match find_condition(&status.conditions, READY)?.status {
         ConditionStatus::True => Some(1),
         ConditionStatus::False | ConditionStatus::Inactive => Some(0),
         _ => None,

@@ -15,7 +15,7 @@
 //! backups.
 
 use api::{
-    conditions::{bootstrapped_with_existing_cluster as join, member, restored_from_source as restore},
+    conditions::{BOOTSTRAPPED_WITH_EXISTING_CLUSTER, RESTORED_FROM_SOURCE, member},
     v1alpha1::{
         BootstrapDecision, BootstrapWithExistingClusterStatus, Condition,
         ConditionStatus::{False, True, Unknown},
@@ -66,7 +66,7 @@ pub(crate) fn joined(
 
 /// Whether a join has succeeded before. The condition outlasts the record of the old members.
 pub(crate) fn had_joined(previous: &EtcdStatus) -> bool {
-    find_condition(&previous.conditions, join::TYPE).is_some_and(Condition::is_true)
+    find_condition(&previous.conditions, BOOTSTRAPPED_WITH_EXISTING_CLUSTER).is_some_and(Condition::is_true)
 }
 
 /// Whether the old member of this name may still vote. False only if all members serve, and none has recorded this
@@ -85,7 +85,7 @@ pub(crate) fn join_condition(
 ) -> Option<Condition> {
     if has_joined {
         return Some(Condition::new(
-            join::TYPE,
+            BOOTSTRAPPED_WITH_EXISTING_CLUSTER,
             True,
             Reason::BootstrapSucceeded,
             "all members have joined the existing cluster",
@@ -95,7 +95,12 @@ pub(crate) fn join_condition(
     Some(if all_serve(cluster, members) {
         let message =
             "the members started with existing data on their volumes, which may belong to another cluster";
-        Condition::new(join::TYPE, Unknown, Reason::HasOwnData, message)
+        Condition::new(
+            BOOTSTRAPPED_WITH_EXISTING_CLUSTER,
+            Unknown,
+            Reason::HasOwnData,
+            message,
+        )
     } else {
         let message = format!(
             "not all members have joined yet{}",
@@ -106,7 +111,7 @@ pub(crate) fn join_condition(
         } else {
             Reason::BootstrapPending
         };
-        Condition::new(join::TYPE, False, reason, message)
+        Condition::new(BOOTSTRAPPED_WITH_EXISTING_CLUSTER, False, reason, message)
     })
 }
 
@@ -121,7 +126,7 @@ pub(crate) fn restore_condition(
     previous: &EtcdStatus,
 ) -> Option<Condition> {
     cluster.etcd.spec.restore_from.as_ref()?;
-    let previous = find_condition(&previous.conditions, restore::TYPE);
+    let previous = find_condition(&previous.conditions, RESTORED_FROM_SOURCE);
     if let Some(restored) = previous.filter(|previous| previous.is_true()) {
         return Some(restored.clone());
     }
@@ -154,5 +159,5 @@ pub(crate) fn restore_condition(
             "the first member hasn't restored the backups yet",
         ),
     };
-    Some(Condition::new(restore::TYPE, status, reason, message))
+    Some(Condition::new(RESTORED_FROM_SOURCE, status, reason, message))
 }

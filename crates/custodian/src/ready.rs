@@ -16,7 +16,7 @@
 //! instead, the reason would be `QuorumLost`: they can't rejoin without a quorum.
 
 use api::{
-    conditions::ready,
+    conditions::READY,
     quorum::{majority, spare_voters},
     startup::MemberData,
     v1alpha1::{
@@ -61,16 +61,15 @@ pub(crate) fn assess(
 ) -> Condition {
     use ConditionStatus::{False, True, Unknown};
 
-    let condition =
-        |status, reason: Reason, message: String| Condition::new(ready::TYPE, status, reason, message);
+    let condition = |status, reason: Reason, message: String| Condition::new(READY, status, reason, message);
     let has_endpoint = cluster.members.iter().any(is_endpoint);
     if !has_formed(cluster, members) {
         let not_formed = match why_not_formed(cluster) {
-            (reason, message) if has_endpoint => Condition::new(ready::TYPE, Unknown, reason, message),
+            (reason, message) if has_endpoint => Condition::new(READY, Unknown, reason, message),
             (reason, message) if reason == Reason::NoMembersInStatus => {
                 condition(False, Reason::Starting, message)
             }
-            (reason, message) => Condition::new(ready::TYPE, False, reason, message),
+            (reason, message) => Condition::new(READY, False, reason, message),
         };
         return not_formed.because(error_before_formation(cluster).map_or_default(LastError::quoted));
     }
@@ -87,13 +86,7 @@ pub(crate) fn assess(
     let quoted = cluster.member_fault().filter(|_| !missing.is_empty());
     let cause = quoted.map_or_default(LastError::quoted);
     if members.iter().filter(|member| may_serve(member)).count() < quorum {
-        Condition::new(
-            ready::TYPE,
-            False,
-            why_no_quorum(cluster, members, previous),
-            message,
-        )
-        .because(cause)
+        Condition::new(READY, False, why_no_quorum(cluster, members, previous), message).because(cause)
     } else if !has_endpoint {
         let message = format!("no pod is ready, so the client Service has no endpoints; {message}");
         condition(False, Reason::NoEndpoints, message).because(cause)
@@ -193,7 +186,7 @@ fn follows_quorum(previous: &Condition) -> bool {
 }
 
 fn last_ready(previous: &EtcdStatus) -> Option<&Condition> {
-    find_condition(&previous.conditions, ready::TYPE)
+    find_condition(&previous.conditions, READY)
 }
 
 /// `hadQuorum` of the last report.

@@ -10,7 +10,7 @@
 
 use api::{
     conditions::{
-        all_members_ready, all_members_updated, cluster_id_mismatch, no_alarms, ready, reconciling,
+        ALL_MEMBERS_READY, ALL_MEMBERS_UPDATED, CLUSTER_ID_MISMATCH, NO_ALARMS, READY, RECONCILING,
     },
     v1alpha1::{Condition, ConditionStatus, LastError, find_condition},
 };
@@ -28,7 +28,7 @@ pub(crate) fn assess(cluster: &ObservedCluster, conditions: &[Condition]) -> Opt
     let checked = (cluster.wanted_members() > 0).then_some(conditions);
     let (reason, message) = obstacle(errors, checked, cluster.is_spec_reconciled())?;
     Some(Condition::new(
-        reconciling::TYPE,
+        RECONCILING,
         ConditionStatus::True,
         reason,
         message,
@@ -42,12 +42,12 @@ fn obstacle<'a>(
     is_spec_reconciled: bool,
 ) -> Option<(&'a str, &'a str)> {
     let find = |type_| find_condition(conditions?, type_);
-    let awaited = [ready::TYPE, all_members_ready::TYPE, all_members_updated::TYPE]
+    let awaited = [READY, ALL_MEMBERS_READY, ALL_MEMBERS_UPDATED]
         .into_iter()
         .filter_map(find)
         .find(|found| !found.is_true() && found.reason != Reason::UpdatePending);
-    let alarm = find(no_alarms::TYPE).filter(|found| found.is_false());
-    let split_brain = find(cluster_id_mismatch::TYPE).filter(|found| found.is_true());
+    let alarm = find(NO_ALARMS).filter(|found| found.is_false());
+    let split_brain = find(CLUSTER_ID_MISMATCH).filter(|found| found.is_true());
     // An error's description may count attempts, and a copy would cost one more write for each.
     let of_error = errors
         .first()
@@ -77,8 +77,8 @@ mod tests {
             let mut generations = status.conditions.iter().map(|found| found.observed_generation);
             let is_current =
                 status.observed_generation == Some(2) && generations.all(|found| found == Some(2));
-            let has_stopped = find_condition(&status.conditions, ready::TYPE)
-                .is_some_and(|ready| ready.reason == "NotChecked");
+            let has_stopped =
+                find_condition(&status.conditions, READY).is_some_and(|ready| ready.reason == "NotChecked");
             let hibernates = case["object"]["spec"]["replicas"] == 0 && has_stopped;
             let conditions = (!hibernates).then_some(&status.conditions[..]);
             let waits = obstacle(&status.last_errors, conditions, is_current).is_some();

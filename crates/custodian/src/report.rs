@@ -16,9 +16,9 @@
 
 use api::{
     conditions::{
-        all_members_ready, all_members_updated, backup_ready, cluster_id_mismatch, compaction,
-        data_volumes_ready, history_compacted, member as member_condition, members_responsive,
-        members_spread, no_alarms, ready, tls_ready,
+        ALL_MEMBERS_READY, ALL_MEMBERS_UPDATED, BACKUP_READY, CLUSTER_ID_MISMATCH, COMPACTION_SUCCEEDED,
+        DATA_VOLUMES_READY, HISTORY_COMPACTED, MEMBERS_RESPONSIVE, MEMBERS_SPREAD, NO_ALARMS, READY,
+        TLS_READY, member as member_condition,
     },
     v1alpha1::{Condition, ConditionStatus, EtcdStatus, MemberRole, find_condition},
 };
@@ -60,34 +60,34 @@ pub const STATUS_FIELDS: [&str; 16] = [
 /// Each entry is a condition, with the statuses in which it needs attention. The most urgent comes first, and the first
 /// entry that matches gives the Etcd's status its reason.
 const PRIORITIES: [(&str, &[ConditionStatus]); 18] = [
-    (cluster_id_mismatch::TYPE, &[ConditionStatus::True]),
+    (CLUSTER_ID_MISMATCH, &[ConditionStatus::True]),
     (
-        ready::TYPE,
+        READY,
         &[
             ConditionStatus::False,
             ConditionStatus::Unknown,
             ConditionStatus::Inactive,
         ],
     ),
-    (no_alarms::TYPE, &[ConditionStatus::False]),
+    (NO_ALARMS, &[ConditionStatus::False]),
     (member_condition::DATA_CONSISTENT, &[ConditionStatus::False]),
-    (backup_ready::TYPE, &[ConditionStatus::False]),
+    (BACKUP_READY, &[ConditionStatus::False]),
     (member_condition::BACKUP_PLAUSIBLE, &[ConditionStatus::False]),
     (member_condition::BACKUP_VERIFIED, &[ConditionStatus::False]),
-    (tls_ready::TYPE, &[ConditionStatus::False]),
-    (data_volumes_ready::TYPE, &[ConditionStatus::False]),
-    (all_members_ready::TYPE, &[ConditionStatus::False]),
-    (members_responsive::TYPE, &[ConditionStatus::False]),
-    (history_compacted::TYPE, &[ConditionStatus::False]),
-    (all_members_updated::TYPE, &[ConditionStatus::False]),
+    (TLS_READY, &[ConditionStatus::False]),
+    (DATA_VOLUMES_READY, &[ConditionStatus::False]),
+    (ALL_MEMBERS_READY, &[ConditionStatus::False]),
+    (MEMBERS_RESPONSIVE, &[ConditionStatus::False]),
+    (HISTORY_COMPACTED, &[ConditionStatus::False]),
+    (ALL_MEMBERS_UPDATED, &[ConditionStatus::False]),
     (
         member_condition::SECONDARY_BACKUP_READY,
         &[ConditionStatus::False],
     ),
-    (compaction::TYPE, &[ConditionStatus::False]),
-    (all_members_ready::TYPE, &[ConditionStatus::Unknown]),
-    (backup_ready::TYPE, &[ConditionStatus::Unknown]),
-    (all_members_updated::TYPE, &[ConditionStatus::Unknown]),
+    (COMPACTION_SUCCEEDED, &[ConditionStatus::False]),
+    (ALL_MEMBERS_READY, &[ConditionStatus::Unknown]),
+    (BACKUP_READY, &[ConditionStatus::Unknown]),
+    (ALL_MEMBERS_UPDATED, &[ConditionStatus::Unknown]),
 ];
 
 /// The status of an Etcd at one time.
@@ -154,7 +154,7 @@ impl Report {
             version: lowest_version(&members),
             last_backup_time: backup.covered_until,
             newest_backups: backup.newest,
-            had_quorum: find_condition(&conditions, ready::TYPE).map(|ready| {
+            had_quorum: find_condition(&conditions, READY).map(|ready| {
                 crate::ready::has_had_quorum(ready, health::has_formed(cluster, &members), previous)
             }),
             bootstrap_with_existing_cluster: joined,
@@ -191,7 +191,7 @@ fn conditions(
     ];
     conditions.extend(spread::members_spread(
         cluster,
-        find_condition(&previous.conditions, members_spread::TYPE),
+        find_condition(&previous.conditions, MEMBERS_SPREAD),
     ));
     conditions.extend(member_conditions::no_alarms(members));
     conditions.extend(delays::members_responsive(members).filter(|_| cluster.wanted_members() > 0));
@@ -219,14 +219,9 @@ fn keep_while_hibernated(
     if cluster.wanted_members() > 0 {
         return condition;
     }
-    if condition.type_ == ready::TYPE {
+    if condition.type_ == READY {
         let message = "the Etcd is scaled to zero, so no member serves";
-        return Condition::new(
-            ready::TYPE,
-            ConditionStatus::Inactive,
-            Reason::NotChecked,
-            message,
-        );
+        return Condition::new(READY, ConditionStatus::Inactive, Reason::NotChecked, message);
     }
     let before = find_condition(&previous.conditions, &condition.type_);
     Condition::new(
@@ -304,24 +299,23 @@ fn most_urgent_reason(conditions: &[Condition], cluster: &ObservedCluster) -> Op
     }
     // A hibernated Etcd is never ready, so `Ready` must not hide that its backups wouldn't restore.
     if cluster.wanted_members() == 0
-        && let Some(backups) =
-            find_condition(conditions, backup_ready::TYPE).filter(|backups| backups.is_false())
+        && let Some(backups) = find_condition(conditions, BACKUP_READY).filter(|backups| backups.is_false())
     {
         return Some(backups.reason.clone());
     }
     let etcd_conditions = cluster.etcd.status.as_ref().map_or(&[][..], |s| &s.conditions);
-    let of_others = [tls_ready::TYPE, compaction::TYPE].map(|type_| find_condition(etcd_conditions, type_));
+    let of_others = [TLS_READY, COMPACTION_SUCCEEDED].map(|type_| find_condition(etcd_conditions, type_));
     let mut all = conditions.iter().chain(of_others.into_iter().flatten());
     let urgent = PRIORITIES
         .iter()
         .find_map(|(type_, bad)| all.clone().find(|c| c.type_ == *type_ && bad.contains(&c.status)));
     urgent
-        .or_else(|| all.find(|condition| condition.type_ == ready::TYPE))
+        .or_else(|| all.find(|condition| condition.type_ == READY))
         .map(|condition| match condition.type_.as_str() {
             // The reasons of this condition, like `DeadlineExceeded`, don't say that it is the compaction that has
             // failed.
-            compaction::TYPE => Reason::CompactionFailed.to_string(),
-            all_members_ready::TYPE => cluster
+            COMPACTION_SUCCEEDED => Reason::CompactionFailed.to_string(),
+            ALL_MEMBERS_READY => cluster
                 .member_fault()
                 .map_or(&condition.reason, |fault| &fault.code)
                 .clone(),

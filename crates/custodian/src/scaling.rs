@@ -3,7 +3,7 @@
 //! etcd-druid refuses edits while this condition is False. Druid only reports it, because it can reverse scaling at any step.
 
 use api::{
-    conditions::scale_operation_complete,
+    conditions::SCALE_OPERATION_COMPLETE,
     v1alpha1::{BootstrapWithExistingClusterStatus, Condition, ConditionStatus, MembershipChange},
     voters,
 };
@@ -36,16 +36,11 @@ pub(crate) fn assess(
     } else {
         let message = "no member has to join or leave";
         return Condition::new(
-            scale_operation_complete::TYPE,
+            SCALE_OPERATION_COMPLETE,
             ConditionStatus::True,
             Reason::NoScaleOperation,
             message,
         );
     };
-    Condition::new(
-        scale_operation_complete::TYPE,
-        ConditionStatus::False,
-        reason,
-        message,
-    )
+    Condition::new(SCALE_OPERATION_COMPLETE, ConditionStatus::False, reason, message)
 }

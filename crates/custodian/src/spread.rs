@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::{
-    conditions::members_spread,
+    conditions::MEMBERS_SPREAD,
     quorum::spare_voters,
     v1alpha1::{Condition, ConditionStatus},
 };
@@ -33,14 +33,14 @@ pub(crate) fn members_spread(cluster: &ObservedCluster, previous: Option<&Condit
              add nodes or set spec.schedulingConstraints, and then move members off that node, one at a time"
         );
         Condition::new(
-            members_spread::TYPE,
+            MEMBERS_SPREAD,
             ConditionStatus::False,
             Reason::MajorityOnOneNode,
             message,
         )
     } else if scheduled == total {
         Condition::new(
-            members_spread::TYPE,
+            MEMBERS_SPREAD,
             ConditionStatus::True,
             Reason::SpreadOverNodes,
             "the members are spread over several nodes: the quorum survives the loss of any one",
@@ -54,7 +54,7 @@ pub(crate) fn members_spread(cluster: &ObservedCluster, previous: Option<&Condit
         });
         known.cloned().unwrap_or_else(|| {
             Condition::new(
-                members_spread::TYPE,
+                MEMBERS_SPREAD,
                 ConditionStatus::Unknown,
                 Reason::PodsNotScheduled,
                 "not all pods are scheduled",

@@ -1,7 +1,7 @@
 //! The Events for what has changed between two statuses. Pure.
 
 use api::{
-    conditions::{backup_ready, cluster_id_mismatch, data_volumes_ready, ready},
+    conditions::{BACKUP_READY, CLUSTER_ID_MISMATCH, DATA_VOLUMES_READY, READY},
     v1alpha1::{Condition, ConditionStatus, EtcdMemberSummary, EtcdStatus, MemberStatus, find_condition},
 };
 use jiff::Timestamp;
@@ -42,10 +42,10 @@ pub fn between(before: &EtcdStatus, after: &EtcdStatus, last_leader: Option<&str
     };
     members
         .chain(leader_transition(last_leader, leader(after)))
-        .chain(conditions(ready::TYPE).and_then(|(old, new)| quorum_transition(old, new)))
-        .chain(conditions(cluster_id_mismatch::TYPE).and_then(|(old, new)| cluster_id_transition(old, new)))
-        .chain(conditions(backup_ready::TYPE).and_then(|(old, new)| backup_transition(old, new)))
-        .chain(conditions(data_volumes_ready::TYPE).and_then(|(old, new)| volume_transition(old, new)))
+        .chain(conditions(READY).and_then(|(old, new)| quorum_transition(old, new)))
+        .chain(conditions(CLUSTER_ID_MISMATCH).and_then(|(old, new)| cluster_id_transition(old, new)))
+        .chain(conditions(BACKUP_READY).and_then(|(old, new)| backup_transition(old, new)))
+        .chain(conditions(DATA_VOLUMES_READY).and_then(|(old, new)| volume_transition(old, new)))
         .collect()
 }
 
@@ -56,10 +56,10 @@ pub(crate) fn outages(status: &EtcdStatus) -> Vec<(Transition, Timestamp)> {
         .iter()
         .filter(|member| member.status == MemberStatus::NotReady && !is_hibernated(status))
         .map(|member| (not_ready(member), &member.last_transition_time));
-    let quorum = find_condition(&status.conditions, ready::TYPE)
+    let quorum = find_condition(&status.conditions, READY)
         .filter(|ready| ready.reason == Reason::QuorumLost)
         .map(|ready| (quorum_lost(ready), &ready.last_transition_time));
-    let backups = find_condition(&status.conditions, backup_ready::TYPE)
+    let backups = find_condition(&status.conditions, BACKUP_READY)
         .filter(|ready| ready.is_false())
         .map(|ready| (backup_failed(ready), &ready.last_transition_time));
     members
@@ -148,7 +148,7 @@ fn volume_transition(old: Option<&Condition>, new: &Condition) -> Option<Transit
 }
 
 fn is_hibernated(status: &EtcdStatus) -> bool {
-    find_condition(&status.conditions, ready::TYPE).is_none_or(is_unchecked)
+    find_condition(&status.conditions, READY).is_none_or(is_unchecked)
 }
 
 fn is_unchecked(condition: &Condition) -> bool {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::{
-    conditions::{all_members_ready, all_members_updated, tls_ready},
+    conditions::{ALL_MEMBERS_READY, ALL_MEMBERS_UPDATED, TLS_READY},
     labels::annotation,
     v1alpha1::{Etcd, LastOperationState, RollbackState},
 };
@@ -99,7 +99,7 @@ pub(crate) async fn settle_with_certificates(target: &Target) -> Result<Outcome>
     follow(target, |etcd| {
         let end = settled(target, etcd)?;
         let unfit = etcd
-            .condition(tls_ready::TYPE)
+            .condition(TLS_READY)
             .filter(|tls| tls.is_false() && tls.reason != Reason::CertificateExpiresSoon)
             .filter(|_| end.0 == Outcome::Success && etcd.spec.replicas > 0);
         Some(unfit.map_or(end, |tls| (Outcome::Failure, tls.message.clone())))
@@ -119,16 +119,14 @@ pub(crate) async fn wake_up(target: &Target) -> Result<Outcome> {
     follow(target, |etcd| {
         let mut errors = etcd.status.iter().flat_map(|status| &status.last_errors);
         let blocked = errors.find(|error| error.is_of_rollout());
-        let awake = blocked
-            .filter(|_| holds(etcd, all_members_ready::TYPE))
-            .map(|error| {
-                let text = format!(
-                    "all members of {} serve clients, but the rollout of their pods is blocked: {}",
-                    target.path(),
-                    error.description
-                );
-                (Outcome::Success, text)
-            });
+        let awake = blocked.filter(|_| holds(etcd, ALL_MEMBERS_READY)).map(|error| {
+            let text = format!(
+                "all members of {} serve clients, but the rollout of their pods is blocked: {}",
+                target.path(),
+                error.description
+            );
+            (Outcome::Success, text)
+        });
         awake.or_else(|| success(target, etcd))
     })
     .await
@@ -183,7 +181,7 @@ pub(crate) fn is_settled(etcd: &Etcd) -> bool {
     };
     let members_followed = match etcd.spec.replicas {
         0 => status.replicas.unwrap_or(0) == 0,
-        _ => holds(etcd, all_members_ready::TYPE) && holds(etcd, all_members_updated::TYPE),
+        _ => holds(etcd, ALL_MEMBERS_READY) && holds(etcd, ALL_MEMBERS_UPDATED),
     };
     members_followed
         && status.observed_generation == generation

@@ -1,6 +1,6 @@
 //! `druidctl restart`, `hibernate`, `wake` and `takeover`: edits of an Etcd, which the etcd-controller carries out.
 
-use api::takeover::{ALLOW_UPGRADE, OPERATOR_LABEL, taken_over};
+use api::takeover::{ALLOW_UPGRADE, OPERATOR_LABEL, TAKEN_OVER};
 use jiff::Timestamp;
 use reason_codes::Reason;
 use serde_json::{Value, json};
@@ -184,7 +184,7 @@ async fn awake_replicas(target: &Target) -> Result<usize> {
 
 pub(crate) async fn takeover(connection: &Connection, args: &TakeoverArgs) -> Result<Outcome> {
     let target = connection.etcd(&args.edit.name).await?;
-    let Some(before) = target.etcd.condition(taken_over::TYPE) else {
+    let Some(before) = target.etcd.condition(TAKEN_OVER) else {
         return refuse(format!(
             "Etcd {} can't be taken over or handed back, because it has no condition TakenOver: either \
              etcd-druid didn't create this cluster, or Druid hasn't reconciled the Etcd yet",
@@ -221,7 +221,7 @@ pub(crate) async fn takeover(connection: &Connection, args: &TakeoverArgs) -> Re
         target.path()
     );
     let end = follow(&target, |etcd| {
-        let now = etcd.condition(taken_over::TYPE)?;
+        let now = etcd.condition(TAKEN_OVER)?;
         if now.reason == blocked && now.message != before.message {
             return Some((
                 Outcome::Failure,

@@ -19,7 +19,7 @@
 //! and refuses: `main-0` may now be needed for writes that `main-1` lacks.
 
 use api::{
-    conditions::{cluster_id_mismatch, member as member_condition},
+    conditions::{CLUSTER_ID_MISMATCH, member as member_condition},
     labels::annotation::POD_REPLACED_AT,
     quorum::majority,
     startup::MemberData,
@@ -257,7 +257,7 @@ fn obstacle(etcd: &Etcd, pods: &[Pod], member: &Member, record: Option<&EtcdMemb
             _ if etcd.recovery().is_some() => "a recovery is under way",
             _ if etcd.spec.replicas == 0 => "the Etcd is hibernated",
             _ if etcd
-                .condition(cluster_id_mismatch::TYPE)
+                .condition(CLUSTER_ID_MISMATCH)
                 .is_some_and(Condition::is_true) =>
             {
                 "the members belong to different clusters"

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use api::{
     Namespaced,
-    conditions::{ready, tls_ready},
+    conditions::{READY, TLS_READY},
     fleet::{self, BackupState, UpdateState},
     labels,
     planned::{PlannedChange, Situation, Symptom},
@@ -146,7 +146,7 @@ pub(crate) struct Member {
 }
 
 fn quorate(conditions: &[Condition]) -> ConditionStatus {
-    find_condition(conditions, ready::TYPE).map_or(ConditionStatus::Unknown, |ready| ready.status.clone())
+    find_condition(conditions, READY).map_or(ConditionStatus::Unknown, |ready| ready.status.clone())
 }
 
 impl Report {
@@ -178,7 +178,7 @@ impl Report {
             member.role.as_deref() == Some(MemberRole::Leader.as_str()) && member.serves != Some(false)
         });
         let snapshots = snapshots_of_leader(etcd, &members);
-        let tls = etcd.condition(tls_ready::TYPE);
+        let tls = etcd.condition(TLS_READY);
         let operation = status.last_operation.filter(|last| {
             matches!(
                 last.state,
@@ -292,7 +292,7 @@ impl Report {
     }
 
     pub(crate) fn health(&self) -> Health {
-        let is_fault = |finding: &&Problem| finding.certain || finding.about == ready::TYPE;
+        let is_fault = |finding: &&Problem| finding.certain || finding.about == READY;
         if let Some(change) = self.planned_change
             && (self.healthy || !self.findings().iter().any(is_fault))
         {
@@ -353,7 +353,7 @@ impl Report {
         all.retain(|problem| !problem.expected && !problem.is_effect);
         all.sort_by_key(|problem| {
             (
-                problem.about != ready::TYPE,
+                problem.about != READY,
                 problem.about != problems::ALARM,
                 !problem.certain,
                 // A rollout may be blocked by the fault of a member.
@@ -378,7 +378,7 @@ impl Report {
         {
             shown.insert(Reason::MemberStatusStale.to_string());
         }
-        all.retain(|problem| shown.insert(problem.reason.clone()) || problem.about == ready::TYPE);
+        all.retain(|problem| shown.insert(problem.reason.clone()) || problem.about == READY);
         all
     }
 }

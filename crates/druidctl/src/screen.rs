@@ -7,7 +7,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use api::{
-    conditions::all_members_updated,
+    conditions::ALL_MEMBERS_UPDATED,
     quantity,
     v1alpha1::{BackupProof, OtherPoliciesState, ProofVerdict},
 };
@@ -352,7 +352,7 @@ fn add_activity(page: &mut Page, report: &Report) {
         let rollout = report
             .problems
             .iter()
-            .find(|problem| problem.expected && problem.about == all_members_updated::TYPE);
+            .find(|problem| problem.expected && problem.about == ALL_MEMBERS_UPDATED);
         lines.extend(rollout.map(|problem| problem.message.clone()));
     }
     match &report.tasks {

@@ -20,7 +20,7 @@ use std::{sync::Arc, time::Duration};
 
 use api::{
     Namespaced,
-    conditions::backup_ready,
+    conditions::BACKUP_READY,
     labels::{self, finalizer},
     member_record::Record,
     names,
@@ -164,7 +164,7 @@ async fn doubt_about_backups(client: &Client, etcd: &Etcd) -> Result<Option<Stri
     if required_store(etcd).is_none() || !is_recorded(etcd) {
         return Ok(None);
     }
-    let ready = etcd.condition(backup_ready::TYPE);
+    let ready = etcd.condition(BACKUP_READY);
     if !ready.is_some_and(Condition::is_true) {
         let cause = ready.map_or("the condition has never been reported", |ready| &ready.message);
         return Ok(Some(format!("The condition BackupReady wasn't True: {cause}")));

@@ -22,7 +22,7 @@ use std::{sync::Arc, time::Duration};
 
 use api::{
     AppliedState, MemberOrders,
-    conditions::data_volumes_ready,
+    conditions::DATA_VOLUMES_READY,
     v1alpha1::{Etcd, EtcdMember},
 };
 use jiff::Timestamp;
@@ -190,7 +190,7 @@ impl Observed<'_> {
             |found: Option<Storage>| found.is_some() && found != Storage::wanted_by(&etcd.spec).ok();
         let set = self.set.as_ref();
         // Only the custodian watches the claims, so its condition has to tell whether they differ from the spec.
-        let may_differ = etcd.condition(data_volumes_ready::TYPE).is_some_and(|volumes| {
+        let may_differ = etcd.condition(DATA_VOLUMES_READY).is_some_and(|volumes| {
             !Reason::is_among(
                 &volumes.reason,
                 &[

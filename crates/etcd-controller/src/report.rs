@@ -7,7 +7,7 @@ mod warnings;
 use std::{sync::Arc, time::Duration};
 
 use api::{
-    conditions::{all_members_updated, ready},
+    conditions::{ALL_MEMBERS_UPDATED, READY},
     crd::foreign::scale_selector,
     etcd_version::MemberVersions,
     labels::annotation::OPERATION_RECONCILE,
@@ -353,7 +353,7 @@ fn may_conditions_mislead(ctx: StepContext<'_>, seen: &Observed<'_>, done: &Exec
 /// Whether an Etcd that is to have members still looks hibernated, which Helm takes for done.
 fn is_wake_up_unseen(etcd: &Etcd) -> bool {
     let is_inactive = |ready: &Condition| ready.status == ConditionStatus::Inactive;
-    etcd.spec.replicas > 0 && etcd.condition(ready::TYPE).is_some_and(is_inactive)
+    etcd.spec.replicas > 0 && etcd.condition(READY).is_some_and(is_inactive)
 }
 
 /// Whether `AllMembersUpdated` is true although members may be outdated. `has_written` says that this reconcile has
@@ -364,7 +364,7 @@ fn is_update_condition_stale(
     set: Option<&StatefulSet>,
     members: &[Arc<EtcdMember>],
 ) -> bool {
-    let Some(updated) = etcd.condition(all_members_updated::TYPE) else {
+    let Some(updated) = etcd.condition(ALL_MEMBERS_UPDATED) else {
         return false;
     };
     let intended = etcd.intended_members();

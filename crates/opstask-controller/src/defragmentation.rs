@@ -9,7 +9,7 @@ use api::{
     Namespaced,
     labels::{self, annotation},
     member_record, names, quantity,
-    takeover::taken_over,
+    takeover::TAKEN_OVER,
     v1alpha1::{
         Etcd, EtcdConfig, EtcdMember, EtcdMemberStatus, EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec,
         EtcdSpec, EtcdStatus, LastError, LastOperation, OnDemandMaintenanceConfig,
@@ -199,7 +199,7 @@ fn trim(etcd: &mut Etcd) {
     };
     etcd.status = etcd.status.take().map(|mut status| {
         status.conditions.retain(|condition| {
-            NEEDED_CONDITIONS.contains(&condition.type_.as_str()) || condition.type_ == taken_over::TYPE
+            NEEDED_CONDITIONS.contains(&condition.type_.as_str()) || condition.type_ == TAKEN_OVER
         });
         status.last_errors.retain(LastError::is_outdated_steward);
         EtcdStatus {

@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use api::{
-    conditions::ready,
+    conditions::READY,
     quorum::spare_voters,
     v1alpha1::{Etcd, EtcdMember, MembershipChange, StoreSpec},
 };
@@ -89,7 +89,7 @@ pub(crate) fn needs_every_member(etcd: &Etcd) -> bool {
 pub(crate) fn etcd_ready(etcd: &Etcd) -> Result<(), TaskError> {
     // Conditions aren't updated while an Etcd is scaled to zero.
     awake(etcd)?;
-    condition_true(etcd, ready::TYPE, Reason::EtcdNotReady)
+    condition_true(etcd, READY, Reason::EtcdNotReady)
 }
 
 const NOT_READY_CODE: &str = "ERR_ETCD_NOT_READY";

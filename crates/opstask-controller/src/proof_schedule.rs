@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 use api::{
     Namespaced, labels, names,
     schedule::Schedule,
-    takeover::taken_over,
+    takeover::TAKEN_OVER,
     v1alpha1::{
         Etcd, EtcdOpsTask, EtcdOpsTaskConfig, EtcdOpsTaskSpec, EtcdStatus, LastError, VerifyBackupsConfig,
     },
@@ -155,7 +155,7 @@ fn trim(etcd: &mut Etcd) {
     etcd.status = etcd.status.take().filter(|_| has_proofs).map(|mut status| {
         status
             .conditions
-            .retain(|condition| condition.type_ == taken_over::TYPE);
+            .retain(|condition| condition.type_ == TAKEN_OVER);
         status.last_errors.retain(LastError::is_outdated_steward);
         EtcdStatus {
             conditions: status.conditions,

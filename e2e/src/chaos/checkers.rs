@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{bail, ensure};
 use api::{
-    conditions::{all_members_ready, ready},
+    conditions::{ALL_MEMBERS_READY, READY},
     quorum::majority,
     v1alpha1::{Condition, find_condition},
 };
@@ -29,19 +29,19 @@ pub(super) fn check_samples(samples: &[Sample]) -> anyhow::Result<()> {
         !sample.is_served && !sample.may_be_down
     })?;
     refuse(LAG, "Ready is true, and no client is served", |sample| {
-        says(sample, ready::TYPE) && !sample.is_served
+        says(sample, READY) && !sample.is_served
     })?;
     refuse(LAG, "Ready isn't true, and clients are served", |sample| {
-        !says(sample, ready::TYPE) && sample.is_served
+        !says(sample, READY) && sample.is_served
     })?;
     refuse(LAG, "the quorum is called lost, and a member serves", |sample| {
-        let reason = find_condition(&sample.conditions, ready::TYPE).map(|ready| ready.reason.as_str());
+        let reason = find_condition(&sample.conditions, READY).map(|ready| ready.reason.as_str());
         reason == Some(Reason::QuorumLost.as_str()) && sample.serving_members > 0
     })?;
     refuse(
         LAG,
         "AllMembersReady is true, and a member doesn't serve",
-        |sample| says(sample, all_members_ready::TYPE) && sample.serving_members < sample.wanted_members,
+        |sample| says(sample, ALL_MEMBERS_READY) && sample.serving_members < sample.wanted_members,
     )
 }
 

@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 use api::{
-    conditions::policy_met::TYPE,
+    conditions::POLICY_MET,
     labels::CLASS,
     v1alpha1::{Etcd, EtcdOpsTask},
 };
@@ -44,12 +44,12 @@ async fn violations_are_reported_and_then_refused() -> Result<()> {
     let controllers = plane.start_controllers("druid-system").await?;
     ns.apply::<Etcd>(&as_root).await?;
     let applied: Etcd = ns.wait_until("t1", "be applied", observed).await?;
-    ensure!(applied.condition(TYPE).is_none(), "{:?}", applied.status);
+    ensure!(applied.condition(POLICY_MET).is_none(), "{:?}", applied.status);
     drop(controllers);
 
     plane.upgrade("druid-system", "profile=warn").await?;
     let controllers = plane.start_controllers("druid-system").await?;
-    ns.wait_for_reason(TYPE, Reason::PolicyWouldRefuse.as_str())
+    ns.wait_for_reason(POLICY_MET, Reason::PolicyWouldRefuse.as_str())
         .await?;
     tenant
         .try_task(&json!({"quorumLossRecovery": {"source": "Backup"}}))
@@ -71,13 +71,15 @@ async fn violations_are_reported_and_then_refused() -> Result<()> {
 
     plane.upgrade("druid-system", "profile=restricted").await?;
     let _controllers = plane.start_controllers("druid-system").await?;
-    ns.wait_for_reason(TYPE, Reason::PolicyRefused.as_str()).await?;
+    ns.wait_for_reason(POLICY_MET, Reason::PolicyRefused.as_str())
+        .await?;
     ensure!(
         sets.get("t1").await?.spec == before,
         "the refusal has changed the members"
     );
     ns.apply::<Etcd>(&allowed).await?;
-    ns.wait_for_reason(TYPE, Reason::PolicyAllows.as_str()).await?;
+    ns.wait_for_reason(POLICY_MET, Reason::PolicyAllows.as_str())
+        .await?;
     tenant
         .admin
         .wait_until("t1", "change", |set: &StatefulSet| set.spec != before)

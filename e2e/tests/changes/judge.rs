@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail, ensure};
 use api::{
-    conditions::{all_members_ready, all_members_updated, ready},
+    conditions::{ALL_MEMBERS_READY, ALL_MEMBERS_UPDATED, READY},
     labels::{POD_REVISION, annotation::OPERATION},
 };
 use jiff::SignedDuration;
@@ -398,7 +398,7 @@ pub(crate) fn is_healthy(etcd: &Value) -> bool {
         let condition = condition(etcd, type_);
         condition["status"] == "True" && condition["observedGeneration"] == etcd["metadata"]["generation"]
     };
-    [ready::TYPE, all_members_ready::TYPE, all_members_updated::TYPE]
+    [READY, ALL_MEMBERS_READY, ALL_MEMBERS_UPDATED]
         .into_iter()
         .all(holds)
 }
@@ -409,7 +409,7 @@ fn satisfies_etcd_druid_clients(etcd: &Value) -> bool {
     status["observedGeneration"] == metadata["generation"]
         && items(&status["lastErrors"]).is_empty()
         && status["ready"] == true
-        && condition(etcd, all_members_updated::TYPE)["status"] == "True"
+        && condition(etcd, ALL_MEMBERS_UPDATED)["status"] == "True"
 }
 
 /// Whether the spec asks for something that can't be had.

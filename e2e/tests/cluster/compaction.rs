@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use api::{
-    conditions::compaction,
+    conditions::COMPACTION_SUCCEEDED,
     names,
     v1alpha1::{Etcd, EtcdMember, find_condition},
 };
@@ -62,7 +62,7 @@ async fn long_chains_are_compacted() -> anyhow::Result<()> {
         let last = write(&ns, 1).await?;
         let is_compacted = |etcd: &Etcd| {
             let conditions = etcd.status.as_ref().map(|status| &status.conditions[..]);
-            find_condition(conditions.unwrap_or_default(), compaction::TYPE)
+            find_condition(conditions.unwrap_or_default(), COMPACTION_SUCCEEDED)
                 .is_some_and(api::v1alpha1::Condition::is_true)
         };
         ns.wait_until("t1", "be compacted", is_compacted).await?;

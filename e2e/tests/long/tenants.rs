@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use api::{
-    conditions::policy_met,
+    conditions::POLICY_MET,
     v1alpha1::{Etcd, EtcdMember},
 };
 use e2e::{
@@ -65,7 +65,7 @@ async fn an_ordinary_etcd_works(Tenant { ns, admin }: &Tenant) -> Result<()> {
     let etcd = ns
         .wait_until("t1", "back up", |etcd: &Etcd| has(etcd, "BackupReady"))
         .await?;
-    ensure!(etcd.condition(policy_met::TYPE).is_none(), "{:?}", etcd.status);
+    ensure!(etcd.condition(POLICY_MET).is_none(), "{:?}", etcd.status);
     let url = format!("https://{}:2379", client_address(admin, "t1").await?);
     let mut client = connect_when_served(&[url], Some(ns.client_tls("t1").await?)).await?;
     client.put("/key", "value", None).await?;

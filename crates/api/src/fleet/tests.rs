@@ -136,11 +136,11 @@ fn backups_that_may_not_restore_promise_nothing() {
             "Unknown",
         ),
         (
-            with_condition(compaction::TYPE, "False", "ChainDamaged"),
+            with_condition(COMPACTION_SUCCEEDED, "False", "ChainDamaged"),
             "Unknown",
         ),
         (
-            with_condition(compaction::TYPE, "False", "DeadlineExceeded"),
+            with_condition(COMPACTION_SUCCEEDED, "False", "DeadlineExceeded"),
             "Complete",
         ),
     ] {

@@ -8,7 +8,7 @@ use reason_codes::Reason;
 
 use crate::{
     annotations::{MemberOrders, RecoveryOrder},
-    conditions::{member, ready},
+    conditions::{READY, member},
     v1alpha1::{Condition, EtcdMember, EtcdMemberStatus, EtcdStatus, find_condition},
 };
 
@@ -93,7 +93,7 @@ fn is_volume_replaced(cluster: &EtcdStatus, claim: &PersistentVolumeClaim, at: T
     // Once the old pod is gone, only the new claim shows the replacement.
     let created = claim.metadata.creation_timestamp.as_ref();
     let replaced = deleted.or_else(|| created.filter(|created| created.0 >= at));
-    let has_quorum = find_condition(&cluster.conditions, ready::TYPE).is_some_and(Condition::is_true);
+    let has_quorum = find_condition(&cluster.conditions, READY).is_some_and(Condition::is_true);
     has_quorum && replaced.is_some_and(|time| is_close(time.0, at))
 }
 

@@ -10,7 +10,7 @@ use serde_json::json;
 use serde_with::skip_serializing_none;
 
 use super::Cause;
-use crate::{conditions::ready, open_enum::open_enum};
+use crate::{conditions::READY, open_enum::open_enum};
 
 open_enum! {
     /// Whether a condition holds.
@@ -104,13 +104,11 @@ impl Condition {
     /// `Ready` of an object before a controller has reported on it. Helm 4 and Flux take an object without a status for ready.
     pub(crate) fn placeholder() -> Self {
         let message = "no controller has reported on this object yet";
-        Self::new(ready::TYPE, ConditionStatus::Unknown, Reason::NotChecked, message)
+        Self::new(READY, ConditionStatus::Unknown, Reason::NotChecked, message)
     }
 
     pub fn is_placeholder(&self) -> bool {
-        self.type_ == ready::TYPE
-            && self.status == ConditionStatus::Unknown
-            && self.reason == Reason::NotChecked
+        self.type_ == READY && self.status == ConditionStatus::Unknown && self.reason == Reason::NotChecked
     }
 
     pub fn is_true(&self) -> bool {

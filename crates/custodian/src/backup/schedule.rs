@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use api::{
-    conditions::backup_ready,
+    conditions::{BACKUP_READY, DELTA_BACKUP_READY, FULL_BACKUP_READY},
     duration::InvalidDuration,
     schedule::{InvalidSchedule, Schedule},
     v1alpha1::{Condition, ConditionStatus, Etcd, MemberSnapshots, UnknownStoreProvider},
@@ -154,7 +154,7 @@ fn assess_schedule(
             &owner.reason
         };
         let message = format!("{}; {}", owner.message, describe_stored(reported, schedule));
-        let failed = Condition::new(backup_ready::TYPE, ConditionStatus::False, reason, message);
+        let failed = Condition::new(BACKUP_READY, ConditionStatus::False, reason, message);
         return (failed, None);
     }
     let (Some((full, _)), Some(covered_until)) = (reported.full, reported.covered_until) else {
@@ -204,11 +204,11 @@ fn assess_kinds(
         }
     };
     let full = reported.full.map(|(time, _)| schedule.full_overdue_at(time));
-    let mut conditions = vec![judge(backup_ready::FULL_TYPE, full, "full snapshots")];
+    let mut conditions = vec![judge(FULL_BACKUP_READY, full, "full snapshots")];
     if schedule.delta_period.is_some() {
         let covered_until = reported.covered_until.filter(|_| reported.full.is_some());
         let delta = covered_until.map(|until| schedule.delta_overdue_at(until));
-        conditions.push(judge(backup_ready::DELTA_TYPE, delta, "delta snapshots"));
+        conditions.push(judge(DELTA_BACKUP_READY, delta, "delta snapshots"));
     }
     conditions
 }
@@ -293,5 +293,5 @@ fn describe_stored(reported: &ReportedBackups<'_>, schedule: &BackupSchedule) ->
 }
 
 fn condition(status: ConditionStatus, reason: Reason, message: impl Into<String>) -> Condition {
-    Condition::new(backup_ready::TYPE, status, reason, message)
+    Condition::new(BACKUP_READY, status, reason, message)
 }

@@ -14,7 +14,10 @@ mod test_cluster;
 
 use std::sync::Arc;
 
-use api::v1alpha1::MemberStatus;
+use api::{
+    conditions::{DELTA_BACKUP_READY, FULL_BACKUP_READY},
+    v1alpha1::MemberStatus,
+};
 use reason_codes::Reason;
 use serde_json::{Value, json};
 use test_cluster::*;
@@ -53,7 +56,7 @@ fn a_quorum_needs_a_majority_of_voters() {
             cluster = cluster.set(ordinal, RENEW_TIME, json!(ago(100)));
         }
         let status = cluster.status();
-        assert_condition(&status, ready::TYPE, expected);
+        assert_condition(&status, READY, expected);
         let serving = usize::try_from(replicas).unwrap() - without_pod - without_heartbeat;
         assert_eq!(status.members_ready, Some(format!("{serving}/{replicas}")));
     }
@@ -85,8 +88,8 @@ fn learners_do_not_change_the_quorum() {
             );
     }
     let status = cluster.status();
-    assert_condition(&status, ready::TYPE, ("True", "Quorate"));
-    assert_condition(&status, all_members_ready::TYPE, ("False", "NotAllMembersReady"));
+    assert_condition(&status, READY, ("True", "Quorate"));
+    assert_condition(&status, ALL_MEMBERS_READY, ("False", "NotAllMembersReady"));
     assert_eq!(status.reason.as_deref(), Some("NotAllMembersReady"));
 }
 
@@ -97,9 +100,9 @@ fn a_second_voter_whose_pod_is_not_ready_yet_costs_no_quorum() {
         cluster.set(ordinal, "/pod/status/conditions", conditions)
     };
     let promoted = unready(TestCluster::new(2), 1);
-    assert_condition(&promoted.status(), ready::TYPE, ("True", "Quorate"));
+    assert_condition(&promoted.status(), READY, ("True", "Quorate"));
     for cluster in [promoted.clone().set(1, POD, Value::Null), unready(promoted, 0)] {
-        assert_condition(&cluster.status(), ready::TYPE, ("False", "QuorumLost"));
+        assert_condition(&cluster.status(), READY, ("False", "QuorumLost"));
     }
 }
 
@@ -169,17 +172,13 @@ fn silence_counts_only_while_heartbeats_are_watched() {
         Report::new(&cluster.observed(), previous, thresholds, now).status
     };
     let before = EtcdStatus::default();
-    assert_condition(
-        &report(&before, now()),
-        ready::TYPE,
-        ("Unknown", "MemberStatusStale"),
-    );
+    assert_condition(&report(&before, now()), READY, ("Unknown", "MemberStatusStale"));
     let silent = report(&before, in_secs(299));
-    assert_condition(&silent, ready::TYPE, ("False", "QuorumLost"));
+    assert_condition(&silent, READY, ("False", "QuorumLost"));
     // What was found before a restart remains.
     let silent = cluster.status();
-    assert_condition(&silent, ready::TYPE, ("False", "QuorumLost"));
-    assert_condition(&report(&silent, in_secs(1)), ready::TYPE, ("False", "QuorumLost"));
+    assert_condition(&silent, READY, ("False", "QuorumLost"));
+    assert_condition(&report(&silent, in_secs(1)), READY, ("False", "QuorumLost"));
 }
 
 /// Heartbeats trigger no reconcile, so the next one is scheduled for the first that expires.
@@ -224,16 +223,16 @@ fn the_reported_version_is_the_lowest_that_runs() {
 #[test]
 fn reports_all_fields_of_a_healthy_cluster() {
     let status = TestCluster::new(3).status();
-    assert_condition(&status, ready::TYPE, ("True", "Quorate"));
-    assert_condition(&status, all_members_ready::TYPE, ("True", "AllMembersReady"));
-    assert_condition(&status, all_members_updated::TYPE, ("True", "AllMembersUpdated"));
+    assert_condition(&status, READY, ("True", "Quorate"));
+    assert_condition(&status, ALL_MEMBERS_READY, ("True", "AllMembersReady"));
+    assert_condition(&status, ALL_MEMBERS_UPDATED, ("True", "AllMembersUpdated"));
     assert_condition(
         &status,
-        cluster_id_mismatch::TYPE,
+        CLUSTER_ID_MISMATCH,
         ("False", "NoClusterIDMismatchDetected"),
     );
     assert!(
-        find_condition(&status.conditions, backup_ready::TYPE).is_none(),
+        find_condition(&status.conditions, BACKUP_READY).is_none(),
         "no store"
     );
     assert!(status.conditions.iter().all(|c| c.observed_generation == Some(4)));
@@ -292,8 +291,8 @@ fn transition_times_change_only_with_the_status() {
             .unwrap()
             .0
     };
-    assert_eq!(time(&second, ready::TYPE), now());
-    assert_eq!(time(&second, all_members_ready::TYPE), in_secs(30));
+    assert_eq!(time(&second, READY), now());
+    assert_eq!(time(&second, ALL_MEMBERS_READY), in_secs(30));
     let of_member = |i: usize| second.members[i].last_transition_time.clone().unwrap().0;
     assert_eq!((of_member(0), of_member(1)), (now(), in_secs(30)));
 }
@@ -307,8 +306,8 @@ fn hibernation_keeps_the_statuses_of_conditions() {
         asleep = asleep.set(ordinal, POD, Value::Null);
     }
     let after = asleep.report(&before, in_secs(60)).status;
-    assert_condition(&after, ready::TYPE, ("Inactive", Reason::NotChecked.as_str()));
-    for type_ in [all_members_ready::TYPE, backup_ready::TYPE] {
+    assert_condition(&after, READY, ("Inactive", Reason::NotChecked.as_str()));
+    for type_ in [ALL_MEMBERS_READY, BACKUP_READY] {
         assert_condition(&after, type_, ("True", Reason::NotChecked.as_str()));
         let old = find_condition(&before.conditions, type_).unwrap();
         let new = find_condition(&after.conditions, type_).unwrap();
@@ -323,7 +322,7 @@ fn hibernation_keeps_the_statuses_of_conditions() {
     };
     waking.has_store = true;
     let woken = waking.report(&after, in_secs(90)).status;
-    assert_condition(&woken, ready::TYPE, ("False", "Starting"));
+    assert_condition(&woken, READY, ("False", "Starting"));
     assert_eq!(transitions::between(&after, &woken, Some("main-0")), []);
 }
 
@@ -337,18 +336,18 @@ fn members_that_still_run_are_assessed() {
         ..TestCluster::new(3)
     };
     let status = runs.report(&before, in_secs(1)).status;
-    assert_condition(&status, ready::TYPE, ("True", "Quorate"));
+    assert_condition(&status, READY, ("True", "Quorate"));
     assert_eq!(status.members_ready.as_deref(), Some("3/3"));
     runs = runs.set(1, POD, Value::Null).set(2, POD, Value::Null);
     let changed = runs.report(&status, in_secs(2)).status;
-    assert_condition(&changed, ready::TYPE, ("False", "QuorumLost"));
+    assert_condition(&changed, READY, ("False", "QuorumLost"));
     let mut cluster = TestCluster::new(3).observed();
     let mut etcd = (*cluster.etcd).clone();
     let off = "druid.gardener.cloud/disable-etcd-runtime-component-creation";
     etcd.metadata.annotations = Some([(off.to_owned(), String::new())].into());
     cluster.etcd = Arc::new(etcd);
     let report = Report::new(&cluster, &before, THRESHOLDS, now());
-    assert_condition(&report.status, ready::TYPE, ("True", "Quorate"));
+    assert_condition(&report.status, READY, ("True", "Quorate"));
 }
 
 /// A leader that is gone can't report that it has lost its role.
@@ -399,7 +398,7 @@ fn a_cluster_id_mismatch_keeps_the_previous_id() {
     let status = mismatch.report(&before, now()).status;
     assert_condition(
         &status,
-        cluster_id_mismatch::TYPE,
+        CLUSTER_ID_MISMATCH,
         ("True", "MultipleClusterIDsDetected"),
     );
     assert_eq!(status.cluster_id.as_deref(), Some("c1"));
@@ -415,11 +414,7 @@ fn updated_replicas_are_counted_by_their_pods() {
         json!("main-old"),
     );
     let status = old.status();
-    assert_condition(
-        &status,
-        all_members_updated::TYPE,
-        ("False", "NotAllMembersUpdated"),
-    );
+    assert_condition(&status, ALL_MEMBERS_UPDATED, ("False", "NotAllMembersUpdated"));
     assert_eq!((status.ready, status.current_replicas), (Some(false), Some(2)));
 }
 
@@ -442,7 +437,7 @@ fn members_are_updated_once_they_run_with_the_newest_configuration() {
         (both(json!(null)), pending),
         (TestCluster::new(1).set(0, RUNNING, json!("old")), updated),
     ] {
-        assert_condition(&cluster.status(), all_members_updated::TYPE, expected);
+        assert_condition(&cluster.status(), ALL_MEMBERS_UPDATED, expected);
     }
     // A new certificate authority needs a restart too, but isn't part of the hash.
     let restarting = json!([
@@ -452,8 +447,8 @@ fn members_are_updated_once_they_run_with_the_newest_configuration() {
     let status = both(json!("new"))
         .set(0, "/etcdMember/status/conditions", restarting)
         .status();
-    assert_condition(&status, all_members_updated::TYPE, pending);
-    let condition = find_condition(&status.conditions, all_members_updated::TYPE).unwrap();
+    assert_condition(&status, ALL_MEMBERS_UPDATED, pending);
+    let condition = find_condition(&status.conditions, ALL_MEMBERS_UPDATED).unwrap();
     assert!(condition.message.contains("main-0"), "{}", condition.message);
 }
 
@@ -466,7 +461,7 @@ fn a_cluster_that_has_not_formed_is_unknown() {
             .set(ordinal, "/lease", Value::Null);
     }
     let status = cluster.status();
-    assert_condition(&status, ready::TYPE, ("Unknown", "NoMembersInStatus"));
+    assert_condition(&status, READY, ("Unknown", "NoMembersInStatus"));
     assert_eq!(status.members.len(), 3);
     assert_eq!(cluster.events(&TestCluster::new(3)).last(), Some(&"Quorate"));
 }

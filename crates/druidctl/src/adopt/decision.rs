@@ -20,7 +20,7 @@
 //! left. After its removal, `bootstrapWithExistingCluster` is taken out of the spec.
 
 use api::{
-    conditions::{all_members_updated, backup_ready, bootstrapped_with_existing_cluster},
+    conditions::{ALL_MEMBERS_UPDATED, BACKUP_READY, BOOTSTRAPPED_WITH_EXISTING_CLUSTER},
     labels::{self, annotation::ADOPTED_BY},
     names,
     quorum::majority,
@@ -228,14 +228,14 @@ fn await_members(facts: &Facts, cluster: &Cluster) -> Option<Next> {
     let has_joined = facts.old_members().next().is_some()
         || facts
             .etcd
-            .condition(bootstrapped_with_existing_cluster::TYPE)
+            .condition(BOOTSTRAPPED_WITH_EXISTING_CLUSTER)
             .is_some_and(Condition::is_true);
     let are_all = serving == new.len() && i32::try_from(serving) == Ok(wanted) && serving >= MIN_REPLICAS;
     if !has_joined
         || !are_all
         || !facts
             .etcd
-            .condition(all_members_updated::TYPE)
+            .condition(ALL_MEMBERS_UPDATED)
             .is_some_and(Condition::is_true)
     {
         return Some(Next::Wait(format!(
@@ -277,7 +277,7 @@ fn await_backup(facts: &Facts, cluster: &Cluster) -> Option<Next> {
             None => Next::Wait("the leader doesn't answer".to_owned()),
         });
     }
-    let ready = facts.etcd.condition(backup_ready::TYPE);
+    let ready = facts.etcd.condition(BACKUP_READY);
     let covered = facts
         .etcd
         .status

@@ -27,7 +27,7 @@ pub(super) mod store;
 use std::{process, thread, time::Duration};
 
 use api::{
-    conditions::tls_ready,
+    conditions::TLS_READY,
     labels::annotation::TRIAL_FOR,
     v1alpha1::{Etcd, LastOperationState},
 };
@@ -274,7 +274,7 @@ pub(super) fn refusal(etcd: &Etcd) -> Option<Obstacle> {
              from the old pods, set its field to null there.",
         ));
     }
-    let tls = etcd.condition(tls_ready::TYPE)?;
+    let tls = etcd.condition(TLS_READY)?;
     (!tls.is_true() && tls.reason != Reason::CertificateExpiresSoon).then(|| {
         ObstacleKind::Tls.because(
             &tls.message,

@@ -2,7 +2,7 @@
 //! the members, so the descriptions only make claims about etcd itself. Pure.
 
 use api::{
-    conditions::{ready, tls_ready},
+    conditions::{READY, TLS_READY},
     v1alpha1::{Alarm, CauseType, ConditionStatus, Etcd},
 };
 use serde::Serialize;
@@ -23,14 +23,14 @@ pub(crate) enum Clients {
 impl Clients {
     pub(super) fn of(etcd: &Etcd, problems: &[Problem]) -> Self {
         let has_expired = etcd
-            .condition(tls_ready::TYPE)
+            .condition(TLS_READY)
             .is_some_and(|tls| tls.cause().type_ == Some(CauseType::CertificateRefused));
         let has_alarm = |alarm: Alarm| {
             problems
                 .iter()
                 .any(|problem| problem.about == ALARM && problem.reason == alarm.as_str())
         };
-        match etcd.condition(ready::TYPE).map(|ready| &ready.status) {
+        match etcd.condition(READY).map(|ready| &ready.status) {
             Some(ConditionStatus::False | ConditionStatus::Inactive) => Self::NotServed,
             _ if has_expired => Self::CannotConnect,
             Some(ConditionStatus::True) if has_alarm(Alarm::Corrupt) => Self::NotServed,

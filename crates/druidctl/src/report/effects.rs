@@ -3,7 +3,7 @@
 //! Invariant: a reason that says something of its own is never an effect, and neither is what clients notice.
 
 use api::{
-    conditions::{MEMBER_FAULTS, all_members_updated, ready},
+    conditions::{ALL_MEMBERS_UPDATED, MEMBER_FAULTS, READY},
     planned::Passing,
     v1alpha1::Etcd,
 };
@@ -27,10 +27,10 @@ pub(super) fn is_effect(problem: &Problem, warnings: &[Problem], etcd: &Etcd) ->
         _ if is_of_member && is_fault(error) => is_unspecific && error.cause.members.contains(&problem.about),
         _ if is_fault(error) => is_unspecific,
         // A spec that isn't applied takes nothing from a running cluster.
-        _ => is_unspecific && (!has_formed || problem.about == all_members_updated::TYPE),
+        _ => is_unspecific && (!has_formed || problem.about == ALL_MEMBERS_UPDATED),
     };
     let mut errors = warnings
         .iter()
         .filter(|warning| warning.about == ERROR && !warning.expected);
-    ![ready::TYPE, ERROR].contains(&problem.about.as_str()) && errors.any(causes)
+    ![READY, ERROR].contains(&problem.about.as_str()) && errors.any(causes)
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use api::{
     conditions::{
-        HIBERNATION_ERRORS, SILENT_MEMBER, all_members_ready, all_members_updated, backup_ready,
-        bootstrapped_with_existing_cluster, cluster_id_mismatch, compaction, data_volumes_ready,
-        history_compacted, member as member_condition, members_responsive, members_spread, policy_met, ready,
-        restored_from_source, tls_ready, user_ready,
+        ALL_MEMBERS_READY, ALL_MEMBERS_UPDATED, BACKUP_READY, BOOTSTRAPPED_WITH_EXISTING_CLUSTER,
+        CLUSTER_ID_MISMATCH, COMPACTION_SUCCEEDED, DATA_VOLUMES_READY, DELTA_BACKUP_READY, FULL_BACKUP_READY,
+        HIBERNATION_ERRORS, HISTORY_COMPACTED, MEMBERS_RESPONSIVE, MEMBERS_SPREAD, POLICY_MET, READY,
+        RESTORED_FROM_SOURCE, SILENT_MEMBER, TLS_READY, USER_READY, member as member_condition,
     },
-    takeover::{sole_operator, taken_over},
+    takeover::{SOLE_OPERATOR, TAKEN_OVER},
     v1alpha1::{
         Cause, Condition, ConditionStatus, Etcd, EtcdMember, EtcdMemberStatus, EtcdMemberSummary, EtcdStatus,
         EtcdUser, MemberStatus, find_condition,
@@ -28,29 +28,29 @@ use crate::{
 
 /// Conditions that concern the health of an Etcd, with the status of a healthy one.
 const HEALTHY_CONDITIONS: [(&str, ConditionStatus); 19] = [
-    (ready::TYPE, ConditionStatus::True),
-    (all_members_ready::TYPE, ConditionStatus::True),
-    (all_members_updated::TYPE, ConditionStatus::True),
-    (backup_ready::TYPE, ConditionStatus::True),
-    (backup_ready::FULL_TYPE, ConditionStatus::True),
-    (backup_ready::DELTA_TYPE, ConditionStatus::True),
+    (READY, ConditionStatus::True),
+    (ALL_MEMBERS_READY, ConditionStatus::True),
+    (ALL_MEMBERS_UPDATED, ConditionStatus::True),
+    (BACKUP_READY, ConditionStatus::True),
+    (FULL_BACKUP_READY, ConditionStatus::True),
+    (DELTA_BACKUP_READY, ConditionStatus::True),
     (member_condition::BACKUP_VERIFIED, ConditionStatus::True),
     (member_condition::BACKUP_PLAUSIBLE, ConditionStatus::True),
     (member_condition::SECONDARY_BACKUP_READY, ConditionStatus::True),
     (member_condition::DATA_CONSISTENT, ConditionStatus::True),
-    (members_responsive::TYPE, ConditionStatus::True),
-    (history_compacted::TYPE, ConditionStatus::True),
-    (data_volumes_ready::TYPE, ConditionStatus::True),
-    (cluster_id_mismatch::TYPE, ConditionStatus::False),
-    (bootstrapped_with_existing_cluster::TYPE, ConditionStatus::True),
-    (restored_from_source::TYPE, ConditionStatus::True),
-    (compaction::TYPE, ConditionStatus::True),
-    (tls_ready::TYPE, ConditionStatus::True),
-    (sole_operator::TYPE, ConditionStatus::True),
+    (MEMBERS_RESPONSIVE, ConditionStatus::True),
+    (HISTORY_COMPACTED, ConditionStatus::True),
+    (DATA_VOLUMES_READY, ConditionStatus::True),
+    (CLUSTER_ID_MISMATCH, ConditionStatus::False),
+    (BOOTSTRAPPED_WITH_EXISTING_CLUSTER, ConditionStatus::True),
+    (RESTORED_FROM_SOURCE, ConditionStatus::True),
+    (COMPACTION_SUCCEEDED, ConditionStatus::True),
+    (TLS_READY, ConditionStatus::True),
+    (SOLE_OPERATOR, ConditionStatus::True),
 ];
 
 /// Conditions that are worth knowing if they are false, and leave the Etcd healthy.
-const ADVISORY_CONDITIONS: [&str; 3] = [members_spread::TYPE, policy_met::TYPE, taken_over::TYPE];
+const ADVISORY_CONDITIONS: [&str; 3] = [MEMBERS_SPREAD, POLICY_MET, TAKEN_OVER];
 
 /// The default threshold of the alert about the quota.
 pub(super) const NEARLY_FULL_PERCENT: usize = 85;
@@ -91,7 +91,7 @@ pub(super) fn of_users(etcd: &Etcd, users: &[EtcdUser]) -> Vec<Problem> {
         let ready = user
             .status
             .as_ref()
-            .and_then(|status| find_condition(&status.conditions, user_ready::TYPE));
+            .and_then(|status| find_condition(&status.conditions, USER_READY));
         if let Some(ready) = ready.filter(|ready| {
             !ready.is_true() && !Reason::is_among(&ready.reason, &[Reason::EtcdNotReady, Reason::NotChecked])
         }) {
@@ -107,7 +107,7 @@ pub(super) fn of_users(etcd: &Etcd, users: &[EtcdUser]) -> Vec<Problem> {
             0 => format!("{name}: {message}"),
             others => format!("{name}, and {others} more with this reason: {message}"),
         };
-        let next = next_step(Subject::User, Some(user_ready::TYPE), reason, etcd, &[]);
+        let next = next_step(Subject::User, Some(USER_READY), reason, etcd, &[]);
         Some(Problem::new("EtcdUser", reason, &message, next))
     };
     by_reason.into_iter().filter_map(problem).collect()
@@ -177,7 +177,7 @@ impl Problem {
         // A silent member says nothing itself. An error names its node, or else this condition does.
         let report = report.or_else(|| {
             let is_unexplained = Reason::is_among(&summary.reason, &SILENT_MEMBER) && !has_lost_node(etcd);
-            etcd.condition(all_members_ready::TYPE)
+            etcd.condition(ALL_MEMBERS_READY)
                 .filter(|all| is_unexplained && !all.is_true())
         });
         // The error about its node, or about the pod that is evicted from there, has the remedy.
@@ -210,8 +210,8 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         let certain =
             (condition.is_true() || condition.is_false()) && condition.reason != Reason::UpdatePending;
         // In hibernation, only the backups are still compared with the store and the keys.
-        let is_of_store = [backup_ready::TYPE, member_condition::SECONDARY_BACKUP_READY]
-            .contains(&condition.type_.as_str());
+        let is_of_store =
+            [BACKUP_READY, member_condition::SECONDARY_BACKUP_READY].contains(&condition.type_.as_str());
         let is_checked = !is_asleep(etcd) || (is_of_store && condition.reason != Reason::NotChecked);
         (condition.status != *wanted && is_checked).then(|| Problem::of_condition(etcd, condition, certain))
     };
@@ -223,7 +223,7 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         .collect();
     if etcd.has_unseen_edit() {
         problems.extend(problem(&Condition::new(
-            all_members_updated::TYPE,
+            ALL_MEMBERS_UPDATED,
             ConditionStatus::False,
             Reason::NotAllMembersUpdated,
             "the status doesn't reflect the latest change of the spec yet",
@@ -274,7 +274,7 @@ pub(super) fn of_health(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
 
 /// Whether a majority of the members serves, or none is wanted, and none of the `problems` is certain.
 pub(super) fn is_healthy(etcd: &Etcd, problems: &[Problem]) -> bool {
-    let serves = etcd.condition(ready::TYPE).is_some_and(Condition::is_true) && !is_member_cut_off(etcd);
+    let serves = etcd.condition(READY).is_some_and(Condition::is_true) && !is_member_cut_off(etcd);
     // An unknown voter counts for the quorum, and nobody knows whether it runs.
     (is_asleep(etcd) || (serves && !has_error(etcd, Reason::UnknownVoter)))
         && !has_hibernation_failed(etcd)
@@ -334,7 +334,7 @@ pub(super) fn warnings(etcd: &Etcd, members: &[&EtcdMember]) -> Vec<Problem> {
         let advisory = ADVISORY_CONDITIONS
             .iter()
             .filter_map(|type_| etcd.condition(type_));
-        let volumes = etcd.condition(data_volumes_ready::TYPE);
+        let volumes = etcd.condition(DATA_VOLUMES_READY);
         warnings.extend(
             advisory
                 .filter(|found| found.is_false())
@@ -386,7 +386,7 @@ mod tests {
             "status": {"conditions": [{"type": "DataVolumesReady", "status": "True", "reason": "VolumeOutgrown"}]},
         }))
         .unwrap();
-        let is_about_volumes = |problem: &Problem| problem.about == data_volumes_ready::TYPE;
+        let is_about_volumes = |problem: &Problem| problem.about == DATA_VOLUMES_READY;
         assert!(warnings(&etcd, &[]).iter().any(is_about_volumes));
         assert!(!of_health(&etcd, &[]).iter().any(is_about_volumes));
     }

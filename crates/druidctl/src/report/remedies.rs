@@ -7,7 +7,7 @@
 
 use api::{
     Namespaced as _,
-    conditions::{SILENT_MEMBER, data_volumes_ready, member},
+    conditions::{DATA_VOLUMES_READY, SILENT_MEMBER, member},
     names::STEWARD_CONTAINER,
     planned::Passing,
     quantity,
@@ -195,7 +195,7 @@ fn is_any_member_gone(etcd: &Etcd) -> bool {
     summaries(etcd).any(|summary| is_gone(&summary.reason))
         || errors.any(|error| is_of_node(&error.code))
         || etcd
-            .condition(data_volumes_ready::TYPE)
+            .condition(DATA_VOLUMES_READY)
             .is_some_and(Condition::is_false)
 }
 

@@ -1,7 +1,7 @@
 //! Some storage enlarges a file system only when it is mounted again. Pods on such volumes are replaced like outdated
 //! ones.
 
-use api::{conditions::data_volumes_ready, names, v1alpha1::Etcd};
+use api::{conditions::DATA_VOLUMES_READY, names, v1alpha1::Etcd};
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, Pod},
     apimachinery::pkg::apis::meta::v1::Time,
@@ -17,7 +17,7 @@ use crate::{
 
 /// Whether the custodian has found that a file system doesn't grow while it is mounted.
 pub(super) fn is_due(etcd: &Etcd) -> bool {
-    etcd.condition(data_volumes_ready::TYPE)
+    etcd.condition(DATA_VOLUMES_READY)
         .is_some_and(|volumes| volumes.reason == Reason::VolumeResizeNeedsRestart)
 }
 

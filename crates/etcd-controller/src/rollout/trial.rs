@@ -18,7 +18,7 @@
 
 use api::{
     Namespaced as _,
-    conditions::backup_ready,
+    conditions::BACKUP_READY,
     names::UPDATE_HALT,
     v1alpha1::{Condition, Etcd},
 };
@@ -148,7 +148,7 @@ pub(super) async fn halt(ctx: StepContext<'_>, etcd: &Etcd, failure: &str) -> Re
 }
 
 fn are_backups_ready(etcd: &Etcd) -> bool {
-    etcd.condition(backup_ready::TYPE).is_some_and(Condition::is_true)
+    etcd.condition(BACKUP_READY).is_some_and(Condition::is_true)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use api::{
-    takeover::{OPERATOR_LABEL, Operator, is_pod_of_etcd_druid, sole_operator, taken_over},
+    takeover::{OPERATOR_LABEL, Operator, SOLE_OPERATOR, TAKEN_OVER, is_pod_of_etcd_druid},
     v1alpha1::{
         Condition,
         ConditionStatus::{self, False, True, Unknown},
@@ -86,7 +86,7 @@ pub(crate) fn decide(etcd: &Etcd, seen: &Situation) -> Decision {
             )],
         ),
         // The cluster was never etcd-druid's, so it gets no condition.
-        (_, None) if etcd.condition(taken_over::TYPE).is_none() => (Stage::Own, None),
+        (_, None) if etcd.condition(TAKEN_OVER).is_none() => (Stage::Own, None),
         (set, _) if is_complete(etcd) || set.as_ref().is_some_and(is_settled) => (
             Stage::Own,
             Some(condition(
@@ -114,14 +114,14 @@ pub(crate) fn sole_operator(etcd: &Etcd, is_druids: bool, now: Timestamp) -> Opt
              etcd-druid to 0";
         (False, Reason::EtcdDruidRuns, message)
     } else {
-        etcd.condition(sole_operator::TYPE).filter(|_| is_druids)?;
+        etcd.condition(SOLE_OPERATOR).filter(|_| is_druids)?;
         (
             True,
             Reason::EtcdDruidStopped,
             "etcd-druid seems to be stopped: it no longer writes the status of this Etcd",
         )
     };
-    Some(Condition::new(sole_operator::TYPE, status, why, message))
+    Some(Condition::new(SOLE_OPERATOR, status, why, message))
 }
 
 /// Decides for a cluster of etcd-druid. Obstacles are reported even before the label asks for the takeover.
@@ -240,9 +240,9 @@ fn blocked(etcd: &Etcd, obstacles: &[String]) -> Decision {
 }
 
 fn is_complete(etcd: &Etcd) -> bool {
-    etcd.condition(taken_over::TYPE).is_some_and(Condition::is_true)
+    etcd.condition(TAKEN_OVER).is_some_and(Condition::is_true)
 }
 
 fn condition(status: ConditionStatus, why: Reason, message: &str) -> Condition {
-    Condition::new(taken_over::TYPE, status, why, message)
+    Condition::new(TAKEN_OVER, status, why, message)
 }

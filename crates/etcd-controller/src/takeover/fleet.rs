@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use api::{
-    takeover::{OPERATOR_LABEL, Operator, taken_over},
+    takeover::{OPERATOR_LABEL, Operator, TAKEN_OVER},
     v1alpha1::Etcd,
 };
 use kube::ResourceExt as _;
@@ -77,10 +77,7 @@ fn next<'a>(
 ) -> Vec<&'a Etcd> {
     let (mut now, mut waiting, mut free_slots) = (Vec::new(), Vec::new(), limit);
     for etcd in etcds.filter(|etcd| etcd.metadata.deletion_timestamp.is_none()) {
-        let Some(state) = etcd
-            .condition(taken_over::TYPE)
-            .map(|found| found.reason.as_str())
-        else {
+        let Some(state) = etcd.condition(TAKEN_OVER).map(|found| found.reason.as_str()) else {
             continue;
         };
         let is_switching = matches!(
@@ -129,7 +126,7 @@ mod tests {
     use super::*;
 
     fn etcd(name: &str, state: Reason, metadata: Value) -> Etcd {
-        let condition = json!({"type": taken_over::TYPE, "status": "False", "reason": state});
+        let condition = json!({"type": TAKEN_OVER, "status": "False", "reason": state});
         let mut manifest = json!({
             "spec": {"replicas": 1}, "status": {"observedGeneration": 1, "conditions": [condition]},
         });

@@ -7,7 +7,7 @@ use api::{
     etcd_version::{EtcdVersion, MemberVersions},
     labels::annotation::{ALLOW_UPGRADE, USE_DEFAULT_VERSION},
     names,
-    takeover::{Operator, STOPPED_AFTER, object_name, taken_over},
+    takeover::{Operator, STOPPED_AFTER, TAKEN_OVER, object_name},
     v1alpha1::{Condition, Etcd, EtcdMemberStatus},
 };
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
@@ -50,7 +50,7 @@ pub(crate) async fn assess(ctx: StepContext<'_>, etcd: &Etcd) -> Result<(Stage, 
     let cached = ctx.caches.stateful_sets.get(&etcd.namespace_any(), &name);
     let involves_etcd_druid = etcd.wanted_operator().is_some()
         || etcd.is_of_etcd_druid()
-        || etcd.condition(taken_over::TYPE).is_some()
+        || etcd.condition(TAKEN_OVER).is_some()
         || Record::cached(ctx.caches, etcd).is_some()
         || cached.is_some_and(|set| set.0.as_ref().is_ok_and(has_template_of_etcd_druid));
     if !involves_etcd_druid {

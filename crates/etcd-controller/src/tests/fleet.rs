@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use api::{
     AppliedState,
-    conditions::backup_ready,
+    conditions::BACKUP_READY,
     fleet::UpdateState,
     names::{INSTALL_CONTAINER, UPDATE_HALT},
 };
@@ -148,7 +148,7 @@ impl Fleet {
             );
         }
         let status = if fails { "False" } else { "True" };
-        let backups = json!({"type": backup_ready::TYPE, "status": status, "reason": "", "message": ""});
+        let backups = json!({"type": BACKUP_READY, "status": status, "reason": "", "message": ""});
         self.server
             .patch::<Etcd>(name, &json!({"status": {"conditions": [backups]}}));
     }

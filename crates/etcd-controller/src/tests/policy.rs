@@ -1,6 +1,6 @@
 //! What the restricted profile refuses and the profile `warn` reports, and objects of others that have a child's name.
 
-use api::{conditions::policy_met, names};
+use api::{conditions::POLICY_MET, names};
 use k8s_openapi::{
     ByteString,
     api::{core::v1::Pod, rbac::v1::Role},
@@ -30,7 +30,7 @@ async fn verdict(server: &Arc<Server>, profile: &str, mut policy: Value) -> Opti
     let is_refused = result.is_err_and(|error| error.reason() == Reason::PolicyRefused);
     assert!(!is_refused || profile == "restricted");
     let etcd: Etcd = server.get("main").unwrap();
-    let condition = etcd.condition(policy_met::TYPE)?;
+    let condition = etcd.condition(POLICY_MET)?;
     Some((condition.reason.clone(), condition.message.clone()))
 }
 

@@ -1,7 +1,7 @@
 //! What is checked and written before a cluster of etcd-druid moves. Scenarios with real pods test the moves.
 
 use api::{
-    takeover::{ALLOW_UPGRADE, CONFIG_FILE, OPERATOR_LABEL, sole_operator, taken_over},
+    takeover::{ALLOW_UPGRADE, CONFIG_FILE, OPERATOR_LABEL, SOLE_OPERATOR, TAKEN_OVER},
     v1alpha1::Condition,
 };
 use jiff::Timestamp;
@@ -52,7 +52,7 @@ pub(super) fn condition(server: &Server) -> Condition {
     server
         .get::<Etcd>("main")
         .unwrap()
-        .condition(taken_over::TYPE)
+        .condition(TAKEN_OVER)
         .unwrap()
         .clone()
 }
@@ -328,7 +328,7 @@ async fn an_etcd_druid_that_runs_again_is_reported_until_it_stops() {
             .iter()
             .map(|request| &request.body["status"]["conditions"][0]);
         reported = applied
-            .find(|first| first["type"] == sole_operator::TYPE)
+            .find(|first| first["type"] == SOLE_OPERATOR)
             .unwrap()
             .clone();
         assert_eq!(reported["reason"], reason.as_str());

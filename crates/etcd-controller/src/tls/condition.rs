@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use api::{
     Namespaced,
-    conditions::tls_ready as condition,
+    conditions::TLS_READY,
     names,
     v1alpha1::{CauseType, Condition, ConditionStatus, Etcd, find_condition},
 };
@@ -74,23 +74,18 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
         let waiting = rotation.filter(|rotation| rotation.step != RotationStep::Refused);
         texts.extend(waiting.map(ToString::to_string));
         Condition::new(
-            condition::TYPE,
+            TLS_READY,
             ConditionStatus::False,
             fault.reason(),
             texts.join("; "),
         )
         .because(is_refused.then_some(CauseType::CertificateRefused))
     } else if let Some(step) = switch {
-        Condition::new(
-            condition::TYPE,
-            ConditionStatus::True,
-            Reason::PeerTlsSwitching,
-            step,
-        )
+        Condition::new(TLS_READY, ConditionStatus::True, Reason::PeerTlsSwitching, step)
     } else if let Some(rotation) = rotation {
         let message = rotation.to_string();
         Condition::new(
-            condition::TYPE,
+            TLS_READY,
             ConditionStatus::True,
             Reason::CertificatesRotating,
             message,
@@ -99,7 +94,7 @@ pub(crate) fn assess(etcd: &Etcd, referenced: &Referenced, tls: Option<&Tls>) ->
         let expiry = Timestamp::from_second(first_expiry).unwrap_or(Timestamp::MAX);
         let message = format!("all certificates are valid, and the earliest one expires at {expiry}");
         Condition::new(
-            condition::TYPE,
+            TLS_READY,
             ConditionStatus::True,
             Reason::CertificatesValid,
             message,
@@ -117,7 +112,7 @@ pub(crate) fn first_expiry(etcd: &Etcd, referenced: &Referenced) -> i64 {
 
 /// The condition `TLSReady` that is in the Etcd's status already.
 pub(crate) fn reported(etcd: &Etcd) -> Option<Condition> {
-    find_condition(&etcd.status.as_ref()?.conditions, condition::TYPE).cloned()
+    find_condition(&etcd.status.as_ref()?.conditions, TLS_READY).cloned()
 }
 
 /// The hosts under which clients reach the members, and those under which the members reach each other.

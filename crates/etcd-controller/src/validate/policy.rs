@@ -5,7 +5,7 @@ mod hosts;
 use std::path::Path;
 
 use api::{
-    conditions::policy_met,
+    conditions::POLICY_MET,
     image::repository,
     steward::path::ETCD_TLS,
     takeover::OPERATOR_LABEL,
@@ -95,7 +95,7 @@ pub(crate) fn condition(
             violations.warning(),
         ),
         (_, Ok(None)) => {
-            etcd.condition(policy_met::TYPE)?;
+            etcd.condition(POLICY_MET)?;
             (
                 ConditionStatus::True,
                 Reason::PolicyAllows,
@@ -104,8 +104,7 @@ pub(crate) fn condition(
         }
     };
     let previous = etcd.status.as_ref().map(|status| status.conditions.as_slice());
-    let condition =
-        Condition::new(policy_met::TYPE, status, reason, message).observed(etcd.metadata.generation);
+    let condition = Condition::new(POLICY_MET, status, reason, message).observed(etcd.metadata.generation);
     Some(condition.since(previous.unwrap_or_default(), clock::now()))
 }
 

@@ -20,7 +20,7 @@ mod marks;
 use std::{convert::Infallible, time::Duration};
 
 use api::{
-    conditions::history_compacted,
+    conditions::HISTORY_COMPACTED,
     v1alpha1::{Condition, ConditionStatus, MemberRole, find_condition},
 };
 use etcd_backup::{continuous::BackupHandle, etcd::session::Session};
@@ -149,7 +149,7 @@ impl Compactor {
         let pace = match self.read_pace() {
             Ok(Some(pace)) => pace,
             Ok(None) => {
-                self.context.status.remove_condition(history_compacted::TYPE);
+                self.context.status.remove_condition(HISTORY_COMPACTED);
                 return MAX_PAUSE;
             }
             Err(error) => {
@@ -169,7 +169,7 @@ impl Compactor {
         }
         self.failing_since = None;
         self.context.status.set_condition(
-            history_compacted::TYPE,
+            HISTORY_COMPACTED,
             ConditionStatus::True,
             Reason::CompactedOnSchedule,
             "the history is compacted when it is due",
@@ -276,12 +276,12 @@ impl Compactor {
             return debug!(error, "the history isn't compacted, trying again");
         }
         let is_reported = status.read(|status| {
-            find_condition(&status.conditions, history_compacted::TYPE).is_some_and(Condition::is_false)
+            find_condition(&status.conditions, HISTORY_COMPACTED).is_some_and(Condition::is_false)
         });
         if !is_reported {
             warn!(error, "the history isn't compacted, retrying");
         }
         let reason = Reason::HistoryCompactionFailed;
-        status.set_condition(history_compacted::TYPE, ConditionStatus::False, reason, &error);
+        status.set_condition(HISTORY_COMPACTED, ConditionStatus::False, reason, &error);
     }
 }

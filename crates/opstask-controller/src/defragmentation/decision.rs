@@ -15,7 +15,7 @@
 //! member come back after 05:00, the Etcd would have waited for its next scheduled time, or for its threshold.
 
 use api::{
-    conditions::{all_members_ready, ready, task::SUCCEEDED},
+    conditions::{ALL_MEMBERS_READY, READY, task::SUCCEEDED},
     defragmentation::{MIN_GAIN_BYTES, MIN_GAIN_PERCENT, reason},
     labels::annotation,
     quantity,
@@ -29,7 +29,7 @@ use operator::children::is_controlled_by;
 use crate::{preconditions::membership_change, status::lifecycle};
 
 /// The conditions of the Etcd without which a task would be rejected.
-pub(super) const NEEDED_CONDITIONS: [&str; 2] = [ready::TYPE, all_members_ready::TYPE];
+pub(super) const NEEDED_CONDITIONS: [&str; 2] = [READY, ALL_MEMBERS_READY];
 /// No task starts later than this after a scheduled time, which users choose for its low load.
 const STARTING_DEADLINE: SignedDuration = SignedDuration::from_hours(2);
 /// The pause after a scheduled task has failed. It doubles with each further failure.

@@ -16,7 +16,7 @@
 use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use api::{
-    conditions::{all_members_ready, no_alarms},
+    conditions::{ALL_MEMBERS_READY, NO_ALARMS},
     labels::annotation::DEFRAGMENTATION_REASON,
     quantity,
     v1alpha1::{Etcd, EtcdOpsTask, MaintenanceResult, MemberMaintenanceResult, OnDemandMaintenanceConfig},
@@ -60,7 +60,7 @@ impl Handler for OnDemandMaintenance {
             [
                 preconditions::etcd_ready(etcd),
                 // Learners aren't ready either.
-                preconditions::condition_true(etcd, all_members_ready::TYPE, Reason::NotAllMembersReady),
+                preconditions::condition_true(etcd, ALL_MEMBERS_READY, Reason::NotAllMembersReady),
                 not_corrupt(etcd),
                 still_due(&context.task, etcd),
                 config(context).and_then(|config| no_outage(etcd, config)),
@@ -243,7 +243,7 @@ fn still_due(task: &EtcdOpsTask, etcd: &Etcd) -> Result<(), TaskError> {
 }
 
 fn not_corrupt(etcd: &Etcd) -> Result<(), TaskError> {
-    match etcd.condition(no_alarms::TYPE) {
+    match etcd.condition(NO_ALARMS) {
         Some(alarms) if alarms.reason == Reason::Corrupt => {
             let message = format!(
                 "maintenance is refused while etcd reports corrupt data, because it isn't known which \

@@ -34,7 +34,7 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use api::{
     capability::RECOVER_TIMELINE,
-    conditions::{ready, task::SUCCEEDED},
+    conditions::{READY, task::SUCCEEDED},
     v1alpha1::{
         Condition, Etcd, EtcdMemberStatus, EtcdOpsTask, QuorumLossRecoveryConfig, Recovery, RecoveryOption,
         RecoveryPhase, RecoverySource, find_condition,
@@ -361,7 +361,7 @@ fn config(task: &EtcdOpsTask) -> Result<&QuorumLossRecoveryConfig, TaskError> {
 
 /// Fails if the Etcd is ready.
 fn not_ready(etcd: &Etcd) -> Result<(), TaskError> {
-    if etcd.condition(ready::TYPE).is_some_and(Condition::is_true) {
+    if etcd.condition(READY).is_some_and(Condition::is_true) {
         let message = format!(
             "Etcd {} has a quorum: no recovery is needed, because lost members rejoin automatically",
             etcd.name_any()

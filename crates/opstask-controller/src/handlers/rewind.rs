@@ -32,7 +32,7 @@ use std::{
 };
 
 use api::{
-    conditions::all_members_ready,
+    conditions::ALL_MEMBERS_READY,
     v1alpha1::{Etcd, EtcdOpsTask, RecoveryPhase, RewindConfig, RewindResult},
 };
 use async_trait::async_trait;
@@ -83,11 +83,7 @@ impl Handler for Rewind {
                 preconditions::awake(etcd)
                     .and_then(|()| plan::check_settled(etcd))
                     .and_then(|()| {
-                        preconditions::condition_true(
-                            etcd,
-                            all_members_ready::TYPE,
-                            Reason::NotAllMembersReady,
-                        )
+                        preconditions::condition_true(etcd, ALL_MEMBERS_READY, Reason::NotAllMembersReady)
                     }),
                 config(&context.task).and_then(|config| plan::check_past(&config.to, clock::now())),
                 preconditions::has_only_own_members(context, etcd),

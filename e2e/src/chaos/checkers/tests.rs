@@ -22,28 +22,28 @@ fn names(names: &str) -> BTreeSet<String> {
 #[test]
 fn a_status_may_lag_but_not_stay_wrong() {
     for (wrong, violation) in [
-        (sample(ready::TYPE, True, "", false), "Ready is true"),
-        (sample(ready::TYPE, False, "", true), "Ready isn't true"),
+        (sample(READY, True, "", false), "Ready is true"),
+        (sample(READY, False, "", true), "Ready isn't true"),
         (
-            sample(ready::TYPE, False, Reason::QuorumLost.as_str(), false),
+            sample(READY, False, Reason::QuorumLost.as_str(), false),
             "called lost",
         ),
         (
-            sample(all_members_ready::TYPE, True, "", false),
+            sample(ALL_MEMBERS_READY, True, "", false),
             "AllMembersReady is true",
         ),
     ] {
         let mut samples = vec![wrong; LAG];
         let error = check_samples(&samples).unwrap_err().to_string();
         assert!(error.contains(violation), "{error}");
-        samples[0] = sample(ready::TYPE, True, "", true);
+        samples[0] = sample(READY, True, "", true);
         check_samples(&samples).unwrap();
     }
 }
 
 #[test]
 fn an_outage_needs_a_fault() {
-    let mut down = sample(ready::TYPE, False, "", false);
+    let mut down = sample(READY, False, "", false);
     check_samples(&vec![down.clone(); OUTAGE]).unwrap();
     down.may_be_down = false;
     expect_error(check_samples(&vec![down; OUTAGE]), "no client is served").unwrap();

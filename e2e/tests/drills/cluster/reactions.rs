@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use api::{conditions::compaction, v1alpha1::Etcd};
+use api::{conditions::COMPACTION_SUCCEEDED, v1alpha1::Etcd};
 use e2e::{
     namespace::{has, run},
     store::Store,
@@ -28,7 +28,7 @@ async fn controllers_react_within_seconds() -> anyhow::Result<()> {
         let huge = json!({"requests": {"cpu": "1000"}});
         manifest["spec"]["backup"]["snapshotCompaction"] = json!({"eventsThreshold": 5, "resources": huge});
         ns.apply::<Etcd>(&manifest).await?;
-        let reported = ns.wait_for_reason(compaction::TYPE, "Unschedulable");
+        let reported = ns.wait_for_reason(COMPACTION_SUCCEEDED, "Unschedulable");
         timeout(LIMIT * 2, reported)
             .await
             .context("the waiting Job is reported too late")??;

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use api::{
-    conditions::compaction::TYPE,
+    conditions::COMPACTION_SUCCEEDED,
     v1alpha1::{Etcd, EtcdMember},
 };
 use e2e::{
@@ -120,11 +120,13 @@ async fn each_threshold_starts_one_job() -> anyhow::Result<()> {
 
 async fn expect_reason(ns: &TestNamespace, reason: &str) -> anyhow::Result<()> {
     let begun = Instant::now();
-    let etcd = ns.wait_for_reason(TYPE, reason).await?;
+    let etcd = ns.wait_for_reason(COMPACTION_SUCCEEDED, reason).await?;
     let took = begun.elapsed();
     eprintln!(
         "{reason} after {took:.0?}: {}",
-        etcd.condition(TYPE).context("a condition")?.message
+        etcd.condition(COMPACTION_SUCCEEDED)
+            .context("a condition")?
+            .message
     );
     Ok(())
 }

@@ -193,7 +193,7 @@ impl Etcd {
 
     /// Whether `AllMembersUpdated` is True only because the custodian hasn't seen the newest edit.
     pub fn has_unseen_edit(&self) -> bool {
-        let updated = self.condition(crate::conditions::all_members_updated::TYPE);
+        let updated = self.condition(crate::conditions::ALL_MEMBERS_UPDATED);
         let seen = updated
             .filter(|updated| updated.is_true())
             .and_then(|updated| updated.observed_generation);

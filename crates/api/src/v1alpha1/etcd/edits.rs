@@ -15,7 +15,7 @@
 use kube::core::{Message, Rule};
 use reason_codes::Reason;
 
-use crate::conditions::bootstrapped_with_existing_cluster::TYPE;
+use crate::conditions::BOOTSTRAPPED_WITH_EXISTING_CLUSTER;
 
 /// Rejects any change of an optional string. Empty and unset count as the same.
 pub(super) fn immutable(field: &str, why: &str) -> Rule {
@@ -83,7 +83,7 @@ pub(super) fn bootstrap_fixed_while_joining() -> Rule {
     let pending = Reason::BootstrapPending;
     Rule::new(format!(
         "!has(self.status) || !has(self.status.conditions) \
-         || !self.status.conditions.exists(c, c.type == '{TYPE}' && c.status == 'False' && c.reason != '{pending}') \
+         || !self.status.conditions.exists(c, c.type == '{BOOTSTRAPPED_WITH_EXISTING_CLUSTER}' && c.status == 'False' && c.reason != '{pending}') \
          || !has(self.spec.etcd.bootstrapWithExistingCluster) \
          || !has(oldSelf.spec.etcd.bootstrapWithExistingCluster) \
          || self.spec.etcd.bootstrapWithExistingCluster == oldSelf.spec.etcd.bootstrapWithExistingCluster"

@@ -4,11 +4,7 @@ use api::conditions::member::SECONDARY_BACKUP_READY;
 
 use super::*;
 
-const OF_FIRST_STORE: [&str; 3] = [
-    backup_ready::TYPE,
-    backup_ready::FULL_TYPE,
-    backup_ready::DELTA_TYPE,
-];
+const OF_FIRST_STORE: [&str; 3] = [BACKUP_READY, FULL_BACKUP_READY, DELTA_BACKUP_READY];
 
 fn keys(name: &str) -> Value {
     json!({"encryption": [{"name": name, "fingerprint": name}]})
@@ -102,7 +98,7 @@ fn an_old_final_snapshot_does_not_count_after_a_time_without_a_store() {
     ] {
         status = status_with(cluster, [prefix, "", "a"], &status);
     }
-    assert_condition(&status, backup_ready::TYPE, ("Unknown", "NotChecked"));
+    assert_condition(&status, BACKUP_READY, ("Unknown", "NotChecked"));
 }
 
 #[test]
@@ -130,7 +126,7 @@ fn a_deleted_etcd_keeps_the_verdict_of_when_its_members_ran() {
     Arc::make_mut(&mut observed.etcd).metadata.deletion_timestamp = parse(json!(ago(60)));
     (observed.stateful_set, observed.members) = (None, Vec::new());
     let status = Report::new(&observed, &before, THRESHOLDS, now()).status;
-    assert_condition(&status, backup_ready::TYPE, ("True", "BackupSucceeded"));
+    assert_condition(&status, BACKUP_READY, ("True", "BackupSucceeded"));
     assert_eq!(status.newest_backups, before.newest_backups);
 }
 
@@ -157,6 +153,6 @@ fn a_refused_delta_shows_in_its_own_condition() {
     let status = fails
         .set(0, "/etcdMember/status/snapshots/failingType", json!("delta"))
         .status();
-    assert_condition(&status, backup_ready::DELTA_TYPE, ("False", "AccessDenied"));
-    assert_condition(&status, backup_ready::FULL_TYPE, ("True", "BackupSucceeded"));
+    assert_condition(&status, DELTA_BACKUP_READY, ("False", "AccessDenied"));
+    assert_condition(&status, FULL_BACKUP_READY, ("True", "BackupSucceeded"));
 }

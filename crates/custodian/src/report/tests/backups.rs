@@ -8,8 +8,8 @@ use super::*;
 #[test]
 fn backups_are_ready_with_a_full_snapshot() {
     let status = with_backup(TestCluster::new(1)).status();
-    assert_condition(&status, backup_ready::TYPE, ("True", "BackupSucceeded"));
-    let condition = find_condition(&status.conditions, backup_ready::TYPE).unwrap();
+    assert_condition(&status, BACKUP_READY, ("True", "BackupSucceeded"));
+    let condition = find_condition(&status.conditions, BACKUP_READY).unwrap();
     for part in [
         "v2/Full-1",
         "v2/Incr-2",
@@ -25,9 +25,7 @@ fn full_snapshots_are_expected_at_the_etcds_own_minute() {
     let mut cluster = with_backup(TestCluster::new(1));
     cluster.etcd_status["defaultSchedules"] = json!({"fullSnapshot": "47 * * * *"});
     let status = cluster.status();
-    let message = &find_condition(&status.conditions, backup_ready::TYPE)
-        .unwrap()
-        .message;
+    let message = &find_condition(&status.conditions, BACKUP_READY).unwrap().message;
     assert!(
         message.contains("next full snapshot due at 2026-05-04T10:47:00Z"),
         "{message}"
@@ -78,7 +76,7 @@ fn backups_become_overdue() {
         }
         cluster = cluster.set(0, RENEW_TIME, json!(format!("{at:.6}")));
         let status = cluster.report(&EtcdStatus::default(), at).status;
-        assert_condition(&status, backup_ready::TYPE, expected);
+        assert_condition(&status, BACKUP_READY, expected);
     }
 }
 
@@ -98,9 +96,9 @@ fn a_foreign_leader_is_named_as_the_cause_of_missing_backups() {
         for (at, reason) in [(now(), "BackupPending"), (in_secs(15 * 60), "BackupOverdue")] {
             cluster = cluster.set(0, RENEW_TIME, json!(format!("{at:.6}")));
             status = cluster.report(&status, at).status;
-            let found = find_condition(&status.conditions, backup_ready::TYPE).unwrap();
+            let found = find_condition(&status.conditions, BACKUP_READY).unwrap();
             assert_eq!(found.reason, reason);
-            let parts = [backup_ready::FULL_TYPE, backup_ready::DELTA_TYPE];
+            let parts = [FULL_BACKUP_READY, DELTA_BACKUP_READY];
             let are_absent = parts.map(|type_| find_condition(&status.conditions, type_).is_none());
             assert_eq!(are_absent, [is_named; 2]);
             assert_eq!(
@@ -117,13 +115,13 @@ fn a_foreign_leader_is_named_as_the_cause_of_missing_backups() {
 fn a_missing_first_full_snapshot_becomes_overdue() {
     let cluster = with_backup(TestCluster::new(1)).set(0, "/etcdMember/status/snapshots", json!({}));
     let first = cluster.status();
-    assert_condition(&first, backup_ready::TYPE, ("Unknown", "BackupPending"));
+    assert_condition(&first, BACKUP_READY, ("Unknown", "BackupPending"));
     let second = cluster.report(&first, in_secs(14 * 60)).status;
-    assert_condition(&second, backup_ready::TYPE, ("Unknown", "BackupPending"));
+    assert_condition(&second, BACKUP_READY, ("Unknown", "BackupPending"));
     let third = cluster.report(&second, in_secs(15 * 60)).status;
-    assert_condition(&third, backup_ready::TYPE, ("False", "BackupOverdue"));
+    assert_condition(&third, BACKUP_READY, ("False", "BackupOverdue"));
     let fourth = cluster.report(&third, in_secs(16 * 60)).status;
-    assert_condition(&fourth, backup_ready::TYPE, ("False", "BackupOverdue"));
+    assert_condition(&fourth, BACKUP_READY, ("False", "BackupOverdue"));
 }
 
 /// Its newest snapshot is from before the hibernation.
@@ -140,32 +138,28 @@ fn backups_are_pending_after_hibernation() {
     let slept = asleep.report(&before, in_secs(60)).status;
     asleep.replicas = 1;
     let woken = asleep.report(&slept, in_secs(DAY));
-    assert_condition(&woken.status, backup_ready::TYPE, ("Unknown", "BackupPending"));
-    let since = find_condition(&woken.status.conditions, backup_ready::TYPE).unwrap();
+    assert_condition(&woken.status, BACKUP_READY, ("Unknown", "BackupPending"));
+    let since = find_condition(&woken.status.conditions, BACKUP_READY).unwrap();
     assert_eq!(since.last_transition_time.as_ref().unwrap().0, in_secs(DAY));
     assert_eq!(woken.valid_until, Some(in_secs(DAY + 15 * 60)));
     assert_eq!(transitions::between(&slept, &woken.status, None), []);
     let later = asleep.report(&woken.status, in_secs(DAY + 14 * 60)).status;
-    assert_condition(&later, backup_ready::TYPE, ("Unknown", "BackupPending"));
+    assert_condition(&later, BACKUP_READY, ("Unknown", "BackupPending"));
     let late = asleep.report(&later, in_secs(DAY + 15 * 60)).status;
-    assert_condition(&late, backup_ready::TYPE, ("False", "BackupOverdue"));
+    assert_condition(&late, BACKUP_READY, ("False", "BackupOverdue"));
 
     // An Etcd that was created with no replicas is judged alike.
     let created_hibernated =
         TestCluster { replicas: 0, ..awake }.set(0, "/etcdMember/status/snapshots", json!({}));
     let first = created_hibernated.status();
-    assert_condition(
-        &first,
-        backup_ready::TYPE,
-        ("Unknown", Reason::NotChecked.as_str()),
-    );
+    assert_condition(&first, BACKUP_READY, ("Unknown", Reason::NotChecked.as_str()));
     let woken = TestCluster {
         replicas: 1,
         ..created_hibernated
     }
     .report(&first, in_secs(DAY))
     .status;
-    assert_condition(&woken, backup_ready::TYPE, ("Unknown", "BackupPending"));
+    assert_condition(&woken, BACKUP_READY, ("Unknown", "BackupPending"));
 }
 
 #[test]
@@ -173,9 +167,9 @@ fn the_backup_owner_reports_why_backups_fail() {
     let works = with_owner_condition(with_backup(TestCluster::new(1)), "True", "BackupSucceeded");
     let fails = with_owner_condition(with_backup(TestCluster::new(1)), "False", "BucketNotFound");
     let status = fails.status();
-    assert_condition(&status, backup_ready::TYPE, ("False", "BucketNotFound"));
+    assert_condition(&status, BACKUP_READY, ("False", "BucketNotFound"));
     assert_eq!(status.reason.as_deref(), Some("BucketNotFound"));
-    let condition = find_condition(&status.conditions, backup_ready::TYPE).unwrap();
+    let condition = find_condition(&status.conditions, BACKUP_READY).unwrap();
     assert!(
         condition
             .message
@@ -218,7 +212,7 @@ fn times_in_the_future_do_not_count() {
     let status = cluster.report(&previous, now()).status;
     assert_eq!(status.last_backup_time.map(|time| time.0), Some(in_secs(-30)));
     let later = cluster.report(&previous, in_secs(60 * 60)).status;
-    assert_condition(&later, backup_ready::DELTA_TYPE, ("False", "BackupOverdue"));
+    assert_condition(&later, DELTA_BACKUP_READY, ("False", "BackupOverdue"));
 }
 
 #[test]
@@ -233,11 +227,11 @@ fn disabled_deltas_are_not_overdue_and_an_invalid_schedule_is_reported() {
     etcd.spec.backup.delta_snapshot_period = Some(api::duration::GoDuration::new("0s"));
     cluster.etcd = Arc::new(etcd.clone());
     let report = Report::new(&cluster, &EtcdStatus::default(), THRESHOLDS, now());
-    assert_condition(&report.status, backup_ready::TYPE, ("True", "BackupSucceeded"));
+    assert_condition(&report.status, BACKUP_READY, ("True", "BackupSucceeded"));
     etcd.spec.backup.full_snapshot_schedule = Some(api::schedule::CronSchedule::new("never"));
     cluster.etcd = Arc::new(etcd);
     let report = Report::new(&cluster, &EtcdStatus::default(), THRESHOLDS, now());
-    assert_condition(&report.status, backup_ready::TYPE, ("Unknown", "Unknown"));
+    assert_condition(&report.status, BACKUP_READY, ("Unknown", "Unknown"));
 }
 
 #[test]
@@ -248,7 +242,7 @@ fn only_the_steward_of_the_leader_stops_the_backups() {
             "containerStatuses": [{"name": "etcd", "ready": true}],
         });
         let cluster = with_backup(TestCluster::new(3)).set(ordinal, "/pod/status", pod);
-        assert_condition(&cluster.status(), backup_ready::TYPE, expected);
+        assert_condition(&cluster.status(), BACKUP_READY, expected);
     }
 }
 
@@ -267,7 +261,7 @@ fn an_owner_without_encryption_keys_is_reported() {
             .backup
             .encryption = Some(api::v1alpha1::EncryptionSpec::default());
         let status = Report::new(&observed, &EtcdStatus::default(), test_cluster::THRESHOLDS, now()).status;
-        assert_condition(&status, backup_ready::TYPE, expected);
+        assert_condition(&status, BACKUP_READY, expected);
     }
 }
 
@@ -293,7 +287,7 @@ fn a_lock_out_fails_the_backups_at_once() {
         (refused(healthy(), 0, "LoginRefused"), ("True", "BackupSucceeded")),
     ] {
         let status = cluster.status();
-        assert_condition(&status, backup_ready::TYPE, expected);
+        assert_condition(&status, BACKUP_READY, expected);
         assert_condition(&status, "Ready", ("True", "Quorate"));
     }
 }

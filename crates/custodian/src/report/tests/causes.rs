@@ -32,9 +32,9 @@ fn only_a_cluster_that_had_a_quorum_and_lacks_voters_has_lost_it() {
         let status = cluster
             .report(&parse(json!({"conditions": not_ready(before)})), now())
             .status;
-        assert_condition(&status, ready::TYPE, ("False", expected));
-        assert_condition(&status, all_members_updated::TYPE, ("True", "AllMembersUpdated"));
-        let message = &find_condition(&status.conditions, ready::TYPE).unwrap().message;
+        assert_condition(&status, READY, ("False", expected));
+        assert_condition(&status, ALL_MEMBERS_UPDATED, ("True", "AllMembersUpdated"));
+        let message = &find_condition(&status.conditions, READY).unwrap().message;
         assert_eq!(message.contains("remedy"), fault.is_some());
     }
 }
@@ -60,7 +60,7 @@ fn empty_volumes_cost_the_quorum_only_if_no_majority_is_left() {
         ("PeersUnreachable", "QuorumLost"),
     ] {
         let cluster = without_quorum(["PeersUnreachable", second, "NotServing"], Some("ImageNotPulled"));
-        assert_condition(&cluster.status(), ready::TYPE, ("False", expected));
+        assert_condition(&cluster.status(), READY, ("False", expected));
     }
 }
 
@@ -76,7 +76,7 @@ fn a_lost_quorum_is_named_again_after_a_passing_fault() {
         status = without_quorum(["NoLeader"; 3], fault)
             .report(&status, now())
             .status;
-        assert_condition(&status, ready::TYPE, ("False", expected));
+        assert_condition(&status, READY, ("False", expected));
     }
 }
 
@@ -119,7 +119,7 @@ fn ready_agrees_with_what_clients_see() {
         ),
         (hibernating, ("False", "Stopping")),
     ] {
-        assert_condition(&cluster.status(), ready::TYPE, expected);
+        assert_condition(&cluster.status(), READY, expected);
     }
 }
 
@@ -140,7 +140,7 @@ fn the_node_of_a_silent_leader_is_named() {
             .set(1, "/etcdMember/status/role", json!("Leader"))
             .set(1, "/etcdMember/status/raftTerm", json!(3))
             .status();
-        let all = find_condition(&status.conditions, all_members_ready::TYPE).unwrap();
+        let all = find_condition(&status.conditions, ALL_MEMBERS_READY).unwrap();
         assert!(
             all.status.to_string() == all_ready && all.message.ends_with(text),
             "{all:?}"
@@ -149,7 +149,7 @@ fn the_node_of_a_silent_leader_is_named() {
             (&status.members[0].role, leader(&status)),
             (&None, Some("main-1"))
         );
-        assert_condition(&status, ready::TYPE, ("True", "Quorate"));
+        assert_condition(&status, READY, ("True", "Quorate"));
     }
 }
 
@@ -168,8 +168,8 @@ fn a_majority_on_one_node_is_reported() {
             cluster = cluster.set(ordinal, "/pod/spec", json!({"nodeName": node, "containers": []}));
         }
         let status = cluster.status();
-        assert_condition(&status, members_spread::TYPE, expected);
+        assert_condition(&status, MEMBERS_SPREAD, expected);
         let in_rollout = cluster.set(0, POD, Value::Null).report(&status, now()).status;
-        assert_condition(&in_rollout, members_spread::TYPE, expected);
+        assert_condition(&in_rollout, MEMBERS_SPREAD, expected);
     }
 }

@@ -50,10 +50,10 @@ fn a_cluster_with_the_wrong_client_tls_is_not_ready() {
         (&TestCluster::new(3), 3, refused(), ("True", "Quorate")),
     ] {
         let report = report_with_client_tls(cluster, observed, &errors);
-        assert_condition(&report.status, ready::TYPE, expected);
+        assert_condition(&report.status, READY, expected);
     }
     let status = report_with_client_tls(&plain, 3, &refused()).status;
-    let text = message(&status, ready::TYPE);
+    let text = message(&status, READY);
     for part in [
         "without TLS by main-0, main-1, main-2",
         "peer TLS can't be switched",
@@ -74,7 +74,7 @@ fn messages_name_members_without_objects() {
         .set(2, "/lease", Value::Null)
         .set(1, POD, Value::Null);
     let status = cluster.status();
-    for type_ in [ready::TYPE, all_members_ready::TYPE] {
+    for type_ in [READY, ALL_MEMBERS_READY] {
         let text = message(&status, type_);
         assert!(
             text.ends_with("not serving: main-1 (PodMissing), main-2 (NotReported)"),

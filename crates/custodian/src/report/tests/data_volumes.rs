@@ -78,8 +78,8 @@ fn each_fault_of_a_volume_has_its_reason() {
         ),
     ] {
         let status = cluster.status();
-        assert_condition(&status, data_volumes_ready::TYPE, expected);
-        let condition = find_condition(&status.conditions, data_volumes_ready::TYPE).unwrap();
+        assert_condition(&status, DATA_VOLUMES_READY, expected);
+        let condition = find_condition(&status.conditions, DATA_VOLUMES_READY).unwrap();
         assert!(condition.message.contains(message), "{}", condition.message);
     }
 }
@@ -100,7 +100,7 @@ fn a_database_that_outgrows_its_volume_is_reported_in_time() {
         ("9Gi", "16896Mi", "VolumeOutgrown"),
     ] {
         let status = cluster(database, volume).status();
-        assert_condition(&status, data_volumes_ready::TYPE, ("True", reason));
+        assert_condition(&status, DATA_VOLUMES_READY, ("True", reason));
     }
     let (small, large) = (cluster("6Gi", "16Gi"), cluster("7Gi", "16Gi"));
     assert_eq!(small.events(&large), [Reason::VolumeOutgrown]);
@@ -109,12 +109,12 @@ fn a_database_that_outgrows_its_volume_is_reported_in_time() {
         .set(1, "/etcdMember/status/dbSizeInUse", json!("1Gi"));
     assert_condition(
         &mostly_free.status(),
-        data_volumes_ready::TYPE,
+        DATA_VOLUMES_READY,
         ("True", "VolumesBound"),
     );
     assert_eq!(large.events(&cluster("8Gi", "16Gi")), [""; 0]);
     let status = large.status();
-    let message = &find_condition(&status.conditions, data_volumes_ready::TYPE)
+    let message = &find_condition(&status.conditions, DATA_VOLUMES_READY)
         .unwrap()
         .message;
     assert!(
@@ -128,10 +128,10 @@ fn a_database_that_outgrows_its_volume_is_reported_in_time() {
 fn a_volume_out_of_reach_is_lost_until_the_member_serves() {
     let annotations = json!({annotation::VOLUME_LOST_SINCE: "2026-05-04T10:00:00Z"});
     let back = TestCluster::new(3).set(1, "/etcdMember/metadata/annotations", annotations);
-    assert_condition(&back.status(), data_volumes_ready::TYPE, ("True", "VolumesBound"));
+    assert_condition(&back.status(), DATA_VOLUMES_READY, ("True", "VolumesBound"));
     let gone = back.set(1, POD, Value::Null);
     let status = gone.status();
-    assert_condition(&status, data_volumes_ready::TYPE, ("False", "VolumeLost"));
+    assert_condition(&status, DATA_VOLUMES_READY, ("False", "VolumeLost"));
     assert_eq!(status.reason.as_deref(), Some("VolumeLost"));
 }
 
@@ -142,8 +142,8 @@ fn the_most_urgent_reason_comes_with_all_details() {
         .set(1, PHASE, json!("Lost"))
         .set(2, REQUEST, json!("20Gi"));
     let status = cluster.status();
-    assert_condition(&status, data_volumes_ready::TYPE, ("False", "VolumeLost"));
-    let condition = find_condition(&status.conditions, data_volumes_ready::TYPE).unwrap();
+    assert_condition(&status, DATA_VOLUMES_READY, ("False", "VolumeLost"));
+    let condition = find_condition(&status.conditions, DATA_VOLUMES_READY).unwrap();
     assert_eq!(
         condition.message.matches("; ").count(),
         2,
@@ -170,7 +170,7 @@ fn a_resize_without_progress_is_reported() {
                 .set(0, REQUEST, json!("20Gi"))
                 .set(0, "/claim/status/conditions", conditions);
         let report = cluster.report(&EtcdStatus::default(), now());
-        assert_condition(&report.status, data_volumes_ready::TYPE, expected);
+        assert_condition(&report.status, DATA_VOLUMES_READY, expected);
         assert_eq!(
             report.valid_until == Some(in_secs(10)),
             expected.1 == "VolumesResizing"
@@ -181,9 +181,5 @@ fn a_resize_without_progress_is_reported() {
 #[test]
 fn a_claim_of_an_earlier_spec_is_reported() {
     let status = TestCluster::new(1).set(0, REQUEST, json!("1Gi")).status();
-    assert_condition(
-        &status,
-        data_volumes_ready::TYPE,
-        ("True", "VolumesDifferFromSpec"),
-    );
+    assert_condition(&status, DATA_VOLUMES_READY, ("True", "VolumesDifferFromSpec"));
 }

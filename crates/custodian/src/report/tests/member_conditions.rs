@@ -69,16 +69,14 @@ fn the_history_is_compacted_while_any_serving_steward_does_it() {
 #[test]
 fn an_alarm_of_any_member_is_shown() {
     let cluster = TestCluster::new(3);
-    assert_condition(&cluster.status(), no_alarms::TYPE, ("True", "NoAlarms"));
+    assert_condition(&cluster.status(), NO_ALARMS, ("True", "NoAlarms"));
     let full = cluster.set(1, "/etcdMember/status/alarms", json!(["NOSPACE"]));
-    assert_condition(&full.status(), no_alarms::TYPE, ("False", "NoSpace"));
+    assert_condition(&full.status(), NO_ALARMS, ("False", "NoSpace"));
     assert_eq!(full.status().reason.as_deref(), Some("NoSpace"));
     let corrupt = full.set(2, "/etcdMember/status/alarms", json!(["CORRUPT"]));
     let status = corrupt.status();
-    assert_condition(&status, no_alarms::TYPE, ("False", "Corrupt"));
-    let message = &find_condition(&status.conditions, no_alarms::TYPE)
-        .unwrap()
-        .message;
+    assert_condition(&status, NO_ALARMS, ("False", "Corrupt"));
+    let message = &find_condition(&status.conditions, NO_ALARMS).unwrap().message;
     assert_eq!(message, "etcd has raised CORRUPT for main-2, NOSPACE for main-1");
 }
 
@@ -86,8 +84,8 @@ fn an_alarm_of_any_member_is_shown() {
 fn the_alarm_of_a_removed_member_is_shown() {
     let message = |cluster: &TestCluster| {
         let status = cluster.status();
-        assert_condition(&status, no_alarms::TYPE, ("False", "NoSpace"));
-        find_condition(&status.conditions, no_alarms::TYPE)
+        assert_condition(&status, NO_ALARMS, ("False", "NoSpace"));
+        find_condition(&status.conditions, NO_ALARMS)
             .unwrap()
             .message
             .clone()
@@ -116,8 +114,8 @@ fn full_and_delta_snapshots_are_judged_apart() {
             .clone()
             .set(0, "/etcdMember/status/snapshots/coveredUntil", covered)
             .status();
-        assert_condition(&status, backup_ready::FULL_TYPE, ("True", "BackupSucceeded"));
-        assert_condition(&status, backup_ready::DELTA_TYPE, expected);
+        assert_condition(&status, FULL_BACKUP_READY, ("True", "BackupSucceeded"));
+        assert_condition(&status, DELTA_BACKUP_READY, expected);
     }
 }
 
@@ -139,7 +137,7 @@ fn a_member_that_has_left_does_not_change_the_quorum() {
         // Two voters are left, and need each other.
         (without(without(cluster, 1), 2), ("False", "QuorumLost")),
     ] {
-        assert_condition(&cluster.status(), ready::TYPE, expected);
+        assert_condition(&cluster.status(), READY, expected);
     }
 }
 
@@ -151,9 +149,5 @@ fn an_update_that_nobody_asked_for_is_pending() {
         json!("main-old"),
     );
     cluster.stateful_set_annotations = json!({annotation::UPDATE_PENDING: ""});
-    assert_condition(
-        &cluster.status(),
-        all_members_updated::TYPE,
-        ("False", "UpdatePending"),
-    );
+    assert_condition(&cluster.status(), ALL_MEMBERS_UPDATED, ("False", "UpdatePending"));
 }

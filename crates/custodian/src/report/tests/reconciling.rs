@@ -19,10 +19,10 @@ fn each_error_of_the_etcd_controller_is_the_reason_of_a_condition() {
     ] {
         cluster.etcd_status = failed(code, observed);
         let status = cluster.status();
-        assert_condition(&status, ready::TYPE, ("True", "Quorate"));
-        assert_condition(&status, all_members_updated::TYPE, (expected, code));
+        assert_condition(&status, READY, ("True", "Quorate"));
+        assert_condition(&status, ALL_MEMBERS_UPDATED, (expected, code));
         assert_eq!(status.reason.as_deref(), Some(code));
-        let condition = find_condition(&status.conditions, all_members_updated::TYPE).unwrap();
+        let condition = find_condition(&status.conditions, ALL_MEMBERS_UPDATED).unwrap();
         assert!(condition.message.contains("what to do"), "{}", condition.message);
     }
 }
@@ -35,7 +35,7 @@ fn an_etcd_that_cannot_be_created_says_why() {
     let mut observed = cluster.observed();
     observed.stateful_set = None;
     let status = Report::new(&observed, &EtcdStatus::default(), THRESHOLDS, now()).status;
-    for (type_, expected) in [(ready::TYPE, "False"), (all_members_ready::TYPE, "Unknown")] {
+    for (type_, expected) in [(READY, "False"), (ALL_MEMBERS_READY, "Unknown")] {
         assert_condition(&status, type_, (expected, "SecretNotFound"));
     }
     assert_eq!(status.reason.as_deref(), Some("SecretNotFound"));
@@ -57,9 +57,9 @@ fn conditions_about_a_change_end_with_it() {
     changing.etcd_status = failed("InvalidSpec", 3);
     let during = changing.status();
     for (type_, expected) in [
-        (data_volumes_ready::TYPE, ("True", "VolumesResizing")),
-        (all_members_updated::TYPE, ("False", "InvalidSpec")),
-        (all_members_ready::TYPE, ("False", "NotAllMembersReady")),
+        (DATA_VOLUMES_READY, ("True", "VolumesResizing")),
+        (ALL_MEMBERS_UPDATED, ("False", "InvalidSpec")),
+        (ALL_MEMBERS_READY, ("False", "NotAllMembersReady")),
     ] {
         assert_condition(&during, type_, expected);
     }
@@ -87,11 +87,11 @@ fn members_that_do_not_run_the_wanted_version_are_not_updated() {
     };
     let status = with_image(json!("etcd:3.6.16"));
     let expected = ("False", "NotAllMembersUpdated");
-    assert_condition(&status, all_members_updated::TYPE, expected);
+    assert_condition(&status, ALL_MEMBERS_UPDATED, expected);
     assert_eq!(status.version.as_deref(), Some("3.5.21"));
     // A new default image waits for the next change of the spec.
     let expected = ("True", "AllMembersUpdated");
-    assert_condition(&with_image(Value::Null), all_members_updated::TYPE, expected);
+    assert_condition(&with_image(Value::Null), ALL_MEMBERS_UPDATED, expected);
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn the_step_of_a_change_is_the_message_of_the_condition() {
         });
         cluster.etcd_status = json!({"observedGeneration": 3, "lastOperation": operation});
         let status = cluster.status();
-        let condition = find_condition(&status.conditions, all_members_updated::TYPE).unwrap();
+        let condition = find_condition(&status.conditions, ALL_MEMBERS_UPDATED).unwrap();
         assert_eq!(condition.message, expected);
     }
 }
@@ -116,7 +116,7 @@ fn a_failed_compaction_is_the_reason_if_nothing_is_more_urgent() {
     let mut cluster = TestCluster::new(3);
     for (status, expected) in [("True", "Quorate"), ("False", "CompactionFailed")] {
         cluster.etcd_status["conditions"] =
-            json!([{"type": compaction::TYPE, "status": status, "reason": "Unknown"}]);
+            json!([{"type": COMPACTION_SUCCEEDED, "status": status, "reason": "Unknown"}]);
         assert_eq!(cluster.status().reason.as_deref(), Some(expected));
     }
     let status = cluster.set(2, POD, Value::Null).status();
@@ -132,6 +132,6 @@ fn members_are_not_updated_while_the_cache_lacks_their_newest_orders() {
     ] {
         let annotations = json!({"druid.gardener.cloud/applied-generation": applied});
         let cluster = TestCluster::new(3).set(0, "/etcdMember/metadata/annotations", annotations);
-        assert_condition(&cluster.status(), all_members_updated::TYPE, expected);
+        assert_condition(&cluster.status(), ALL_MEMBERS_UPDATED, expected);
     }
 }

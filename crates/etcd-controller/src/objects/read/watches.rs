@@ -2,7 +2,7 @@
 
 use api::{
     MemberOrders, Namespaced,
-    conditions::{all_members_updated, data_volumes_ready, member, ready, tls_ready},
+    conditions::{ALL_MEMBERS_UPDATED, DATA_VOLUMES_READY, READY, TLS_READY, member},
     labels, member_record,
     v1alpha1::{
         BackupSecrets, Condition, Etcd, EtcdMember, EtcdMemberStatus, LastOperationState, MemberRole,
@@ -150,7 +150,7 @@ fn watched_part_of_etcd(etcd: &Guarded<Etcd>) -> impl PartialEq + use<> {
         }),
         // Only the custodian watches the claims.
         status
-            .and_then(|status| find_condition(&status.conditions, data_volumes_ready::TYPE))
+            .and_then(|status| find_condition(&status.conditions, DATA_VOLUMES_READY))
             .map(|volumes| volumes.reason.clone())
             .filter(|reason| {
                 matches!(
@@ -189,7 +189,7 @@ fn awaited_report(etcd: &Guarded<Etcd>) -> Option<(bool, Option<i64>)> {
         .as_ref()
         .ok()
         .filter(|etcd| etcd.has_unseen_edit() || requested_operation(etcd).is_some());
-    let updated = waiting?.condition(all_members_updated::TYPE)?;
+    let updated = waiting?.condition(ALL_MEMBERS_UPDATED)?;
     Some((updated.is_true(), updated.observed_generation))
 }
 
@@ -208,9 +208,9 @@ pub(crate) struct AccessState {
 }
 
 pub(crate) fn access_state(etcd: &Etcd) -> AccessState {
-    let tls = etcd.condition(tls_ready::TYPE);
+    let tls = etcd.condition(TLS_READY);
     AccessState {
-        is_ready: etcd.condition(ready::TYPE).is_some_and(Condition::is_true),
+        is_ready: etcd.condition(READY).is_some_and(Condition::is_true),
         is_rotating: tls.is_some_and(|tls| tls.reason == Reason::CertificatesRotating),
         has_outdated_steward: etcd.outdated_steward().is_some(),
     }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use api::{
-    conditions::all_members_ready,
+    conditions::ALL_MEMBERS_READY,
     v1alpha1::{Condition, Etcd, EtcdMember, EtcdUser, KeyAccess},
 };
 use jiff::Timestamp;
@@ -143,9 +143,7 @@ impl UsersOfEtcd {
         }
         let applied = apply_users(&*self.stewards, &by_rank(etcd, members), request).await;
         let applied = applied.map_err(Fault::from);
-        let misses_members = etcd
-            .condition(all_members_ready::TYPE)
-            .is_some_and(Condition::is_false);
+        let misses_members = etcd.condition(ALL_MEMBERS_READY).is_some_and(Condition::is_false);
         if let Err(fault) = &applied
             && !is_expected_failure(etcd, fault.reason(), misses_members, Timestamp::now())
         {

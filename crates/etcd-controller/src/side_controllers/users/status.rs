@@ -1,7 +1,7 @@
 //! The status of an EtcdUser.
 
 use api::{
-    conditions::user_ready as condition,
+    conditions::USER_READY,
     names,
     v1alpha1::{Condition, ConditionStatus, EtcdUser, EtcdUserStatus},
 };
@@ -113,7 +113,7 @@ pub(super) async fn report(
         ),
     };
     let previous = user.status.as_ref().map_or(&[][..], |status| &status.conditions);
-    let ready = Condition::new(condition::TYPE, is_ready, reason, message);
+    let ready = Condition::new(USER_READY, is_ready, reason, message);
     let status = EtcdUserStatus {
         conditions: vec![
             ready

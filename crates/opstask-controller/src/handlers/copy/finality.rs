@@ -4,7 +4,7 @@
 //! So a final snapshot doesn't count while its Etcd runs with failing backups: the copy may lack acknowledged writes.
 
 use api::{
-    conditions::backup_ready,
+    conditions::BACKUP_READY,
     steward::store_location,
     v1alpha1::{ConditionStatus, Etcd, EtcdCopyBackupsConfig, OnFinalSnapshotTimeout},
 };
@@ -40,7 +40,7 @@ pub(super) fn confirm(config: &EtcdCopyBackupsConfig, etcds: &[Etcd]) -> Result<
 
 fn runs_without_backups(etcd: &Etcd) -> bool {
     etcd.spec.replicas > 0
-        && etcd.condition(backup_ready::TYPE).is_some_and(|ready| {
+        && etcd.condition(BACKUP_READY).is_some_and(|ready| {
             ready.status != ConditionStatus::True && ready.reason != Reason::CompactionFailed
         })
 }
