@@ -14,6 +14,7 @@ use process_basics::clock;
 use serde_json::{Value, json};
 
 pub use self::request::Request;
+pub(crate) use self::request::{refusal, refusal_because};
 use self::watch::Watch;
 
 /// The namespace of the Etcd. Methods that only take a name work on this one.
@@ -90,6 +91,9 @@ pub struct Objects {
     applied: HashMap<(String, String), Value>,
     resource_version: u64,
     watches: Vec<Watch>,
+    /// For tests that write their own objects and statuses: only the test sets generations, no field is immutable, and lists
+    /// ignore their selectors.
+    pub(crate) is_lenient: bool,
 }
 
 /// The current time as the API server stores it.
@@ -99,6 +103,10 @@ pub fn now() -> Value {
 
 pub fn is_terminating(object: &Value) -> bool {
     !object["metadata"]["deletionTimestamp"].is_null()
+}
+
+fn has_finalizers(object: &Value) -> bool {
+    !items(&object["metadata"]["finalizers"]).is_empty()
 }
 
 /// The string at a path such as `/spec/containers/0/image`; empty if there is none.
@@ -134,10 +142,14 @@ impl Objects {
     }
 
     pub fn all(&self, plural: &str) -> impl Iterator<Item = &Value> {
+        self.all_in(NAMESPACE, plural)
+    }
+
+    pub(crate) fn all_in(&self, namespace: &str, plural: &str) -> impl Iterator<Item = &Value> + use<'_> {
         let in_namespace = self
             .kinds
             .get(plural)
-            .and_then(|kind| kind.existing.get(NAMESPACE));
+            .and_then(|kind| kind.existing.get(namespace));
         let stored = in_namespace.into_iter().flat_map(BTreeMap::values);
         stored.map(|stored| &stored.object)
     }
@@ -151,20 +163,46 @@ impl Objects {
         // A client that asks for a creation sends the resource version 1, which no object may have.
         let version = self.resource_version + 2;
         let generation = before.map_or(1, |before| {
-            before["metadata"]["generation"].as_i64().unwrap() + i64::from(before["spec"] != object["spec"])
+            before["metadata"]["generation"].as_i64().unwrap_or(1)
+                + i64::from(before["spec"] != object["spec"])
         });
         let metadata = &mut object["metadata"];
-        metadata["generation"] = json!(generation);
+        if !self.is_lenient {
+            metadata["generation"] = json!(generation);
+        }
         if before.is_none() {
             metadata["uid"] = json!(format!("uid-{version}"));
             metadata["creationTimestamp"] = now();
             metadata["name"] = json!(key.name);
             metadata["namespace"] = json!(key.namespace);
         }
+        self.keep(key, Stored::new(version, object));
+    }
+
+    /// Stores a test's own object, whose metadata stay as they are.
+    pub(crate) fn insert(&mut self, plural: &str, object: Value) {
+        let [namespace, name] =
+            ["/metadata/namespace", "/metadata/name"].map(|path| text(&object, path).to_owned());
+        let stored = Stored {
+            resource_version: self.resource_version + 2,
+            object,
+            json: OnceLock::new(),
+        };
+        self.keep(
+            Key {
+                plural,
+                namespace: &namespace,
+                name: &name,
+            },
+            stored,
+        );
+    }
+
+    fn keep(&mut self, key: Key<'_>, stored: Stored) {
         let kind = self.kinds.entry(key.plural.to_owned()).or_default();
+        (kind.changed_at, self.resource_version) = (stored.resource_version, stored.resource_version);
         let in_namespace = kind.existing.entry(key.namespace.to_owned()).or_default();
-        in_namespace.insert(key.name.to_owned(), Stored::new(version, object));
-        (kind.changed_at, self.resource_version) = (version, version);
+        in_namespace.insert(key.name.to_owned(), stored);
     }
 
     pub fn put(&mut self, plural: &str, name: &str, object: Value) {
@@ -204,13 +242,25 @@ impl Objects {
         self.applied.insert(owner, wanted);
     }
 
-    /// Pods stay until their kubelet has stopped them, and claims until no pod uses them.
+    /// Pods stay until their kubelet has stopped them, claims until no pod uses them, and any object while it has finalizers.
     pub fn delete(&mut self, key: Key<'_>) {
-        if ![PODS, CLAIMS].contains(&key.plural) {
+        if ![PODS, CLAIMS].contains(&key.plural) && !self.read(key).is_some_and(has_finalizers) {
             self.remove(key);
         } else if let Some(mut object) = self.read(key).filter(|object| !is_terminating(object)).cloned() {
             object["metadata"]["deletionTimestamp"] = now();
             self.store(key, object);
+        }
+    }
+
+    /// Removes the deleted pods and claims, for a test that has no kubelet.
+    pub(crate) fn finish_deletions(&mut self) {
+        let kinds = self
+            .kinds
+            .iter_mut()
+            .filter(|(plural, _)| [PODS, CLAIMS].contains(&plural.as_str()));
+        for in_namespace in kinds.flat_map(|(_, kind)| kind.existing.values_mut()) {
+            in_namespace
+                .retain(|_, stored| !is_terminating(&stored.object) || has_finalizers(&stored.object));
         }
     }
 

@@ -140,6 +140,7 @@ async fn a_prepared_account_is_used_but_not_owned() {
     }
     assert_eq!(written(&server), [""; 0]);
     let found = json!(server.get::<ServiceAccount>("main"));
+    account["metadata"]["resourceVersion"] = found["metadata"]["resourceVersion"].clone();
     assert_eq!(found["metadata"], account["metadata"]);
     assert_eq!(
         found["imagePullSecrets"],

@@ -255,8 +255,9 @@ async fn raft_snapshots_are_stored_before_etcd_3_7() {
     edit(&server, |etcd| etcd["spec"]["backup"] = json!({}));
     want(&server, "3.7.0");
     *stewards.unconverted.lock() = vec!["main-1".to_owned()];
-    let controller = controller(&server, Config::default(), Arc::clone(&stewards)).await;
+    let mut controller = controller(&server, Config::default(), Arc::clone(&stewards)).await;
     for (calls, expected) in [(1, "etcd:3.6.16"), (3, "etcd:3.6.16"), (3, "etcd:3.7.0")] {
+        controller.caches = caches::of(&server);
         let etcd: Etcd = server.get("main").unwrap();
         controller.reconcile(Arc::new(etcd)).await.unwrap();
         let downgrades = stewards.downgrades.lock().clone();

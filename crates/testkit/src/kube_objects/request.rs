@@ -89,7 +89,11 @@ impl Request {
 
     /// Whether the request is meant to change an object.
     pub fn is_write(&self) -> bool {
-        self.method != Method::GET && !self.is_event() && !self.parameters.contains_key("dryRun")
+        self.method != Method::GET && !self.is_event() && !self.is_dry_run()
+    }
+
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.parameters.contains_key("dryRun")
     }
 
     pub fn answer(self, objects: &mut Objects) -> Response {
@@ -103,26 +107,43 @@ impl Request {
                 objects.store(key, self.body);
                 read(objects, key)
             }
+            Method::DELETE if self.path.name.is_none() => self.delete_all(objects),
             Method::DELETE => self.delete(objects),
             _ => self.patch(objects),
         }
     }
 
-    fn list(&self, objects: &mut Objects) -> Response {
+    fn selection(&self, objects: &Objects) -> Selection {
         let terms = |name: &str| {
             let terms = self
                 .parameters
                 .get(name)
+                .filter(|_| !objects.is_lenient)
                 .into_iter()
                 .flat_map(|all| all.split(','));
             terms.filter(|term| !term.is_empty()).map(str::to_owned).collect()
         };
-        let selection = Selection {
+        Selection {
             plural: self.path.plural.clone(),
             namespace: self.path.namespace.clone(),
             labels: terms("labelSelector"),
             fields: terms("fieldSelector"),
-        };
+        }
+    }
+
+    fn delete_all(&self, objects: &mut Objects) -> Response {
+        let list = objects.list(&self.selection(objects));
+        for object in items(&serde_json::from_slice::<Value>(&list).unwrap()["items"]) {
+            objects.delete(Key {
+                name: text(object, "/metadata/name"),
+                ..self.key()
+            });
+        }
+        list.into_response()
+    }
+
+    fn list(&self, objects: &mut Objects) -> Response {
+        let selection = self.selection(objects);
         if !self.parameters.contains_key("watch") {
             return objects.list(&selection).into_response();
         }
@@ -143,8 +164,12 @@ impl Request {
             let owner = object["metadata"]["uid"].clone();
             orphan_pods(objects, &owner);
         }
+        // The API server answers with the object if it stays, and always for ServiceAccounts.
+        let answer = read(objects, key);
         objects.delete(key);
-        if objects.read(key).is_some() {
+        if key.plural == "serviceaccounts" {
+            return answer;
+        } else if objects.read(key).is_some() {
             return read(objects, key);
         }
         let status = json!({"apiVersion": "v1", "kind": "Status", "status": "Success", "code": 200});
@@ -162,7 +187,7 @@ impl Request {
             Some(existing) if conflicts(&self.body["metadata"], existing) => {
                 return refusal(StatusCode::CONFLICT, "Conflict");
             }
-            Some(existing) if is_applied_spec && has_other_claims(existing) => {
+            Some(existing) if is_applied_spec && !objects.is_lenient && has_other_claims(existing) => {
                 return refusal(StatusCode::UNPROCESSABLE_ENTITY, "Invalid");
             }
             Some(existing) if !is_apply => {
@@ -213,9 +238,13 @@ fn read(objects: &Objects, key: Key<'_>) -> Response {
     }
 }
 
-fn refusal(code: StatusCode, reason: &str) -> Response {
+pub(crate) fn refusal(code: StatusCode, reason: &str) -> Response {
+    refusal_because(code, reason, reason)
+}
+
+pub(crate) fn refusal_because(code: StatusCode, reason: &str, message: &str) -> Response {
     let status = json!({
-        "apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": reason, "message": reason, "code": code.as_u16(),
+        "apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": reason, "message": message, "code": code.as_u16(),
     });
     (code, status.to_string()).into_response()
 }
