@@ -20,11 +20,11 @@ use tokio::time::Instant;
 
 use super::{per_etcd::PerEtcd, progress::RETRY_AFTER};
 
-/// The time that a look takes of the budget, for each member. It makes up to three requests for a member, so all looks together
-/// make at most 50 a second.
-const TIME_PER_MEMBER: Duration = Duration::from_millis(60);
+/// The time that a look takes of the budget, for each member. A look makes up to three requests for a member, and
+/// a new finding causes as many writes of statuses and Events. So all looks together cause at most 50 requests a second.
+const TIME_PER_MEMBER: Duration = Duration::from_millis(120);
 /// How much of the budget can be saved up. A few Etcds in trouble never wait, however often they are reconciled.
-const SAVINGS: Duration = Duration::from_secs(18);
+const SAVINGS: Duration = Duration::from_secs(36);
 
 #[derive(Default)]
 pub(crate) struct LookBudget {
@@ -99,11 +99,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_few_etcds_never_wait_and_a_fleet_shares_the_budget_evenly() {
-        assert_eq!(looks(50).await, [180; 50]);
+        assert_eq!(looks(25).await, [180; 25]);
         let of_fleet = looks(2000).await;
-        assert!((10_000..=10_101).contains(&of_fleet.iter().sum::<u32>()));
+        assert!((5_000..=5_101).contains(&of_fleet.iter().sum::<u32>()));
         assert!(
-            of_fleet.iter().all(|looks| (4..=7).contains(looks)),
+            of_fleet.iter().all(|looks| (2..=4).contains(looks)),
             "{of_fleet:?}"
         );
     }
