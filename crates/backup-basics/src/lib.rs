@@ -4,8 +4,10 @@ mod access;
 mod chain;
 pub mod defaults;
 pub mod tolerant;
+mod worth;
 
 pub use self::{
     access::{BackupAccess, Mismatch},
     chain::{BackupKey, BackupKeys, ChainIdentity},
+    worth::deltas_worth_a_full_snapshot,
 };

@@ -4,7 +4,10 @@ mod timelines;
 
 use std::io::{self, Write};
 
-use etcd_backup::snapshot::MAX_CONCURRENT_REQUESTS;
+use etcd_backup::{
+    indexes::{Indexes, StandIn},
+    snapshot::MAX_CONCURRENT_REQUESTS,
+};
 use futures::future::join_all;
 use indicatif::HumanBytes;
 use serde::Serialize;
@@ -20,6 +23,9 @@ use super::{
     output::{Report, SnapshotView},
     store::CommonArgs,
 };
+
+/// The most snapshots that are described at a time. Those that an index stands in for take no request.
+const MAX_BATCH: usize = 4096;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -73,10 +79,15 @@ impl ListedSnapshot {
     async fn read(
         store: &SnapshotStore,
         stored: &StoredSnapshot,
+        stand_in: Option<StandIn>,
         recipients: Option<&[String]>,
     ) -> (Self, Option<Timeline>) {
+        let metadata = match stand_in {
+            Some(stand_in) => Ok(stand_in.manifest.claimed().cloned()),
+            None => store.metadata(stored).await,
+        };
         let mut timeline = None;
-        let (encryption_key, scheduled) = match store.metadata(stored).await {
+        let (encryption_key, scheduled) = match metadata {
             Ok(Some(metadata)) => {
                 timeline = Timeline::of_snapshot(&stored.name, &metadata);
                 let key = metadata.encryption.map(|wanted| KeyView {
@@ -143,11 +154,28 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let listing = store.list().await?;
     let recipients = store.encryption().recipients().ok();
     let (mut snapshots, mut timelines) = (Vec::new(), Gathering::default());
-    for batch in listing.snapshots.chunks(MAX_CONCURRENT_REQUESTS) {
-        let reads: Vec<_> = batch
-            .iter()
-            .map(|stored| ListedSnapshot::read(&store, stored, recipients.as_deref()))
-            .collect();
+    let (mut indexes, mut stand_ins) = (Indexes::without_events(&store, listing.indexes), Vec::new());
+    for stored in listing.snapshots.iter().rev() {
+        stand_ins.push(indexes.vouch_for(stored).await);
+    }
+    let mut rest = listing
+        .snapshots
+        .iter()
+        .zip(stand_ins.into_iter().rev())
+        .peekable();
+    while rest.peek().is_some() {
+        let (mut reads, mut requests) = (Vec::new(), 0);
+        while let Some((stored, stand_in)) =
+            rest.next_if(|_| requests < MAX_CONCURRENT_REQUESTS && reads.len() < MAX_BATCH)
+        {
+            requests += usize::from(stand_in.is_none());
+            reads.push(ListedSnapshot::read(
+                &store,
+                stored,
+                stand_in,
+                recipients.as_deref(),
+            ));
+        }
         let (listed, named): (Vec<_>, Vec<_>) = join_all(reads).await.into_iter().unzip();
         snapshots.extend(listed);
         for timeline in named.into_iter().flatten() {

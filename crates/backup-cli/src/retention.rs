@@ -18,10 +18,11 @@ pub(crate) struct RetentionArgs {
     /// The retention policy, which decides which full snapshots are kept.
     #[arg(long, value_enum, default_value_t = PolicyName::LimitBased)]
     garbage_collection_policy: PolicyName,
-    /// How many scheduled full snapshots LimitBased keeps. Default: 7.
+    /// How many scheduled full snapshots LimitBased keeps. Default: 7, and one of each day for 30 days unless
+    /// --delta-snapshot-retention-period is given.
     #[arg(long, value_name = "N")]
     max_backups: Option<u32>,
-    /// How far back you can restore to any second, for example 12h. Default: 24h, but if --max-backups is given, no
+    /// How far back you can restore to any second, for example 12h. Default: 168h, but if --max-backups is given, no
     /// further back than the oldest full snapshot that it keeps.
     #[arg(long, value_name = "DURATION", value_parser = time_flags::duration)]
     delta_snapshot_retention_period: Option<Duration>,
@@ -82,7 +83,7 @@ impl Survey {
             rules: Rules {
                 policy: args.policy(),
                 cluster,
-                is_second_store: false,
+                ..Rules::default()
             },
         })
     }

@@ -21,6 +21,8 @@ pub struct Backlog {
     pub events: i64,
     /// Size of the delta snapshots before compression, where it is known.
     pub bytes: Option<u64>,
+    /// The most bytes that a member's database has in use, or 0 if no member says.
+    pub database_bytes: u64,
 }
 
 impl Backlog {
@@ -29,7 +31,17 @@ impl Backlog {
     pub fn newest(members: &[Arc<EtcdMember>], full: Option<&Lease>, delta: Option<&Lease>) -> Option<Self> {
         let reported = [Self::of_leases(full, delta), Self::of(members)];
         let reported = reported.into_iter().flatten();
-        reported.max_by_key(|backlog| (backlog.last_revision, backlog.full_revision))
+        let newest = reported.max_by_key(|backlog| (backlog.last_revision, backlog.full_revision))?;
+        let sizes = members
+            .iter()
+            .filter_map(|member| member.status.as_ref()?.db_size_in_use.as_ref());
+        Some(Self {
+            database_bytes: sizes
+                .filter_map(|size| quantity::bytes(size).ok())
+                .max()
+                .unwrap_or(0),
+            ..newest
+        })
     }
 
     /// The backlog according to the Leases of the snapshots. Each has its last revision as its `holderIdentity`.
@@ -43,6 +55,7 @@ impl Backlog {
             last_revision,
             events: last_revision.saturating_sub(full_revision),
             bytes: size.and_then(|size| quantity::bytes(&Quantity(size.clone())).ok()),
+            ..Self::default()
         })
     }
 
@@ -64,6 +77,7 @@ impl Backlog {
             last_revision,
             events: last_revision.saturating_sub(full_revision),
             bytes: size.and_then(|size| quantity::bytes(size).ok()),
+            ..Self::default()
         })
     }
 }

@@ -14,8 +14,9 @@ pub struct Config {
     pub events_threshold: i64,
     /// Number of revisions in delta snapshots at which a full snapshot is taken instead.
     pub trigger_full_snapshot_threshold: i64,
-    /// Size of the delta snapshots, before compression, at which a Job compacts them. `null` turns this threshold off.
-    pub delta_size_threshold: Option<Quantity>,
+    /// Size of the delta snapshots, before compression, at which a Job compacts them. `Auto` is twice the size of the
+    /// database that is in use, and at least 512Mi. `null` turns this threshold off.
+    pub delta_size_threshold: Option<SizeThreshold>,
     /// How long a Job may take.
     pub active_deadline: Duration,
     /// After this many failed Jobs in a row, a full snapshot is taken instead.
@@ -30,12 +31,21 @@ impl Default for Config {
             images: Images::default(),
             events_threshold: 1_000_000,
             trigger_full_snapshot_threshold: 3_000_000,
-            delta_size_threshold: Some(Quantity("512Mi".to_owned())),
+            delta_size_threshold: Some(SizeThreshold::Auto),
             active_deadline: std::time::Duration::from_hours(3).into(),
             max_failed_jobs: 3,
             retention_interval: std::time::Duration::from_hours(24).into(),
         }
     }
+}
+
+/// The size of the delta snapshots at which they are compacted.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum SizeThreshold {
+    /// Relative to the size of the database.
+    Auto,
+    #[serde(untagged)]
+    Fixed(Quantity),
 }
 
 /// Images of Jobs.

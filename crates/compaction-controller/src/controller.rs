@@ -174,7 +174,7 @@ impl CompactionController {
     fn input(&self, etcd: &Etcd, backlog: Backlog, last_run: Option<LastRun>) -> DecisionInput {
         DecisionInput {
             backlog,
-            thresholds: Thresholds::of(etcd, &self.config),
+            thresholds: Thresholds::of(etcd, &self.config, &backlog),
             last_run,
             members_run: etcd.spec.replicas > 0,
             now: Timestamp::now(),

@@ -18,11 +18,18 @@
 //! if a Job exceeds its deadline, too many fail in a row, or the backlog reaches 3,000,000 revisions.
 
 use api::{quantity, v1alpha1::Etcd};
+use backup_basics::deltas_worth_a_full_snapshot;
 use jiff::{SignedDuration, Timestamp};
 use reason_codes::Reason;
 
-use crate::{backlog::Backlog, config::Config, job::LastRun};
+use crate::{
+    backlog::Backlog,
+    config::{Config, SizeThreshold},
+    job::LastRun,
+};
 
+/// Fewer bytes of deltas are replayed within seconds, however small the database is.
+const MIN_AUTO_BYTES: u64 = 512 << 20;
 /// The delay after the first failure. It doubles with each further one.
 const MIN_RETRY_DELAY: SignedDuration = SignedDuration::from_mins(5);
 const MAX_RETRY_DELAY: SignedDuration = SignedDuration::from_hours(2);
@@ -44,15 +51,21 @@ pub struct Thresholds {
 
 impl Thresholds {
     /// The thresholds in the Etcd's spec, and the controller's where the spec has none.
-    pub fn of(etcd: &Etcd, config: &Config) -> Self {
+    pub fn of(etcd: &Etcd, config: &Config, backlog: &Backlog) -> Self {
         let spec = etcd.spec.backup.snapshot_compaction.as_ref();
-        let bytes = spec.and_then(|spec| spec.delta_size_threshold.as_ref());
-        let bytes = bytes.or(config.delta_size_threshold.as_ref());
+        let named = spec.and_then(|spec| spec.delta_size_threshold.as_ref());
+        let bytes = match (named, &config.delta_size_threshold) {
+            (Some(size), _) | (None, Some(SizeThreshold::Fixed(size))) => quantity::bytes(size).ok(),
+            (None, Some(SizeThreshold::Auto)) => {
+                Some(deltas_worth_a_full_snapshot(backlog.database_bytes).max(MIN_AUTO_BYTES))
+            }
+            (None, None) => None,
+        };
         Self {
             events: spec
                 .and_then(|spec| spec.events_threshold)
                 .unwrap_or(config.events_threshold),
-            bytes: bytes.and_then(|size| quantity::bytes(size).ok()),
+            bytes,
             full_snapshot_events: spec
                 .and_then(|spec| spec.trigger_full_snapshot_threshold)
                 .unwrap_or(config.trigger_full_snapshot_threshold),
@@ -204,6 +217,7 @@ mod tests {
             last_revision: 1000 + events,
             events,
             bytes,
+            ..Backlog::default()
         }
     }
 
@@ -359,6 +373,25 @@ mod tests {
     }
 
     #[test]
+    fn only_the_default_size_follows_the_database() {
+        let backlog = Backlog {
+            database_bytes: 1 << 30,
+            ..Backlog::default()
+        };
+        let etcd = Etcd::new("main", api::v1alpha1::EtcdSpec::default());
+        for (settings, bytes) in [
+            (json!({}), Some(2 << 30)),
+            (json!({"deltaSizeThreshold": "Auto"}), Some(2 << 30)),
+            (json!({"deltaSizeThreshold": "512Mi"}), Some(512 << 20)),
+            (json!({"deltaSizeThreshold": 1024}), Some(1024)),
+            (json!({"deltaSizeThreshold": null}), None),
+        ] {
+            let config = serde_json::from_value(settings).unwrap();
+            assert_eq!(Thresholds::of(&etcd, &config, &backlog).bytes, bytes);
+        }
+    }
+
+    #[test]
     fn the_spec_overrides_the_thresholds() {
         let etcd = |compaction: serde_json::Value| -> Etcd {
             serde_json::from_value(json!({
@@ -368,7 +401,7 @@ mod tests {
             .unwrap()
         };
         let config = Config::default();
-        let default = Thresholds::of(&etcd(json!({})), &config);
+        let default = Thresholds::of(&etcd(json!({})), &config, &Backlog::default());
         assert_eq!(
             (default.events, default.bytes, default.full_snapshot_events),
             (1_000_000, Some(512 << 20), 3_000_000)
@@ -376,7 +409,7 @@ mod tests {
         let own = json!({
             "eventsThreshold": 10, "triggerFullSnapshotThreshold": 20, "deltaSizeThreshold": "1Mi",
         });
-        let own = Thresholds::of(&etcd(own), &config);
+        let own = Thresholds::of(&etcd(own), &config, &Backlog::default());
         assert_eq!(
             (own.events, own.bytes, own.full_snapshot_events),
             (10, Some(1 << 20), 20)

@@ -51,6 +51,7 @@ mod metrics;
 mod owner;
 mod prefix;
 mod retention;
+mod room;
 pub mod scratch;
 mod secondary;
 mod secrets;

@@ -50,6 +50,12 @@ pub(crate) struct DeltaPart<'a> {
     pub(crate) to: i64,
 }
 
+impl DeltaPart<'_> {
+    pub(crate) fn is_whole(&self) -> bool {
+        self.after < self.delta.name.start_revision && self.to >= self.delta.name.last_revision
+    }
+}
+
 /// For each part, the keys that its events create, less those that they delete. The manifests and the hashes of the deltas were
 /// checked. Their requests are concurrent, so a caller should pass [`PARTS_AT_A_TIME`].
 pub(crate) async fn net_new_keys(store: &Arc<SnapshotStore>, parts: &[DeltaPart<'_>]) -> Vec<Result<i64>> {
@@ -101,10 +107,7 @@ fn count_new_keys(source: impl io::Read, after: i64, to: i64) -> io::Result<i64>
         if event.mod_revision <= after || event.mod_revision > to {
             continue;
         }
-        net += match event.kind {
-            EventKind::Put => i64::from(event.create_revision == event.mod_revision),
-            EventKind::Delete => -1,
-        };
+        net += event.new_keys();
     }
     Ok(net)
 }

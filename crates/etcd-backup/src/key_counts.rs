@@ -2,7 +2,7 @@
 //!
 //! etcd can lose keys without a trace in its history, and the next full snapshot is then intact but nearly empty. See
 //! docs/design/0019-full-snapshots-that-lost-keys.md. The manifest of each full snapshot is read once, and deltas only
-//! where the numbers in the manifests aren't enough.
+//! where the numbers in the manifests and in the indexes aren't enough.
 //!
 //! # Invariants
 //!
@@ -40,6 +40,7 @@ pub use self::comparison::{CountedFull, KeyCountVerdict, KeyLoss, LastGood, WayB
 use self::comparison::{KeyChanges, Span, compare};
 use crate::{
     delta::{DeltaPart, PARTS_AT_A_TIME, net_new_keys},
+    indexes::Indexes,
     snapshot::{ManifestError, checked_metadata},
 };
 
@@ -216,7 +217,11 @@ impl KeyCountReader {
             });
             counted = name.last_revision;
         }
-        let net = self.net_new_keys(store, parts).await?;
+        let is_within = |index: &&StoredSnapshot| {
+            index.name.last_revision > span.after && index.name.start_revision <= span.to
+        };
+        let indexes = listing.indexes.iter().filter(is_within).cloned().collect();
+        let net = self.net_new_keys(store, parts, indexes).await?;
         Ok(KeyChanges { net, end })
     }
 
@@ -226,8 +231,20 @@ impl KeyCountReader {
         &mut self,
         store: &Arc<SnapshotStore>,
         mut parts: Vec<DeltaPart<'_>>,
+        indexes: Vec<StoredSnapshot>,
     ) -> Result<i64> {
         let key = |&DeltaPart { delta, after, to }: &DeltaPart<'_>| (delta.name.clone(), Span { after, to });
+        let mut indexes = Indexes::without_events(store, indexes);
+        for part in parts.iter().rev().filter(|part| part.is_whole()) {
+            if !self.deltas.contains_key(&key(part))
+                && let Some(net) = indexes
+                    .vouch_for(part.delta)
+                    .await
+                    .and_then(|stand_in| stand_in.new_keys)
+            {
+                self.deltas.insert(key(part), net);
+            }
+        }
         let mut sum = parts.iter().filter_map(|part| self.deltas.get(&key(part))).sum();
         parts.retain(|part| !self.deltas.contains_key(&key(part)));
         for parts in parts.chunks(PARTS_AT_A_TIME) {
@@ -282,6 +299,7 @@ async fn list_old(
 fn usable(listing: &Listing, manifests: &ManifestIndex, rules: &Rules) -> Listing {
     let mut own = present_snapshots(listing, manifests, rules, Timestamp::now());
     own.snapshots.retain(StoredSnapshot::is_usable);
+    own.indexes.clone_from(&listing.indexes);
     own
 }
 

@@ -17,6 +17,7 @@ pub mod continuous;
 pub mod delta;
 pub mod etcd;
 pub mod full;
+pub mod indexes;
 pub mod key_counts;
 pub mod key_restore;
 pub mod keys;

@@ -77,7 +77,7 @@ impl ReadManifest {
     }
 
     /// The metadata, whether or not the manifest was accepted. Anybody with access to the store may have written it.
-    pub(crate) fn claimed(&self) -> Option<&SnapshotMetadata> {
+    pub fn claimed(&self) -> Option<&SnapshotMetadata> {
         match self {
             Self::Signed(manifest) | Self::Unsigned(manifest) => Some(&manifest.metadata),
             Self::Rejected { claimed, .. } => claimed.as_ref(),

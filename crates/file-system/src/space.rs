@@ -13,7 +13,7 @@
 //! On a disk of 100 GiB, a store stops at 16 GiB of free space, and temporary files at 11 GiB. If other data has left
 //! only 8 GiB, both go on until 6 GiB are left.
 
-use std::{error::Error, fs::File, io, iter, path::Path, sync::OnceLock};
+use std::{error::Error, fs::File, io, iter, os::unix::fs::MetadataExt as _, path::Path, sync::OnceLock};
 
 use nix::sys::statvfs::{Statvfs, fstatvfs, statvfs};
 
@@ -159,6 +159,12 @@ impl Reserve {
         );
         Err(io::Error::new(io::ErrorKind::StorageFull, cause))
     }
+}
+
+/// Whether two paths are known to be in one file system.
+pub fn is_same_disk(one: &Path, other: &Path) -> bool {
+    let device = |path: &Path| Some(path.metadata().ok()?.dev());
+    device(one).is_some_and(|own| Some(own) == device(other))
 }
 
 /// Whether a write failed because the volume, or what may be used of it, is full.

@@ -56,6 +56,7 @@ reasons! {
     BackupsBehind,
     BackupsCollapsed,
     BackupsHandedOver,
+    BackupsShortened,
     BackupSucceeded,
     BackupsUnreadable,
     BadResponse,

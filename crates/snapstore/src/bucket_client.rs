@@ -1,6 +1,6 @@
 //! What each provider of buckets implements. [`BucketStore`](crate::bucket_store::BucketStore) does the rest.
 
-use std::{fmt, ops::Range, sync::Arc};
+use std::{collections::HashSet, fmt, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -29,6 +29,11 @@ pub(crate) trait BucketClient: UploadClient + fmt::Debug + 'static {
 
     /// See [`ObjectStore::delete`](crate::ObjectStore::delete).
     async fn delete(&self, object: &Object) -> Result<()>;
+
+    /// See [`ObjectStore::delete_batch`](crate::ObjectStore::delete_batch).
+    async fn delete_batch(&self, _location: &Location, _objects: &[&Object]) -> Result<HashSet<String>> {
+        Ok(HashSet::new())
+    }
 
     /// Whether a retention period or a hold prevents the deletion of an object.
     async fn is_locked(&self, object: &Object) -> bool {

@@ -1,6 +1,6 @@
 //! An object store in a bucket of any provider.
 
-use std::{ops::Range, path::PathBuf};
+use std::{collections::HashSet, ops::Range, path::PathBuf};
 
 use async_trait::async_trait;
 use jiff::Timestamp;
@@ -135,6 +135,10 @@ impl<C: BucketClient> ObjectStore for BucketStore<C> {
             }
             deleted => deleted,
         }
+    }
+
+    async fn delete_batch(&self, objects: &[&Object]) -> Result<HashSet<String>> {
+        self.clients.get()?.delete_batch(&self.location, objects).await
     }
 
     async fn immutability(&self) -> Result<Immutability> {

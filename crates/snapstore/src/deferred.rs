@@ -1,7 +1,9 @@
 //! A store that couldn't be opened yet. Each call tries again, and fails with the cause.
 
 use std::{
+    collections::HashSet,
     ops::Range,
+    path::Path,
     sync::{Arc, OnceLock},
 };
 
@@ -68,6 +70,14 @@ impl ObjectStore for DeferredStore {
 
     async fn delete(&self, object: &Object) -> Result<()> {
         self.store()?.delete(object).await
+    }
+
+    async fn delete_batch(&self, objects: &[&Object]) -> Result<HashSet<String>> {
+        self.store()?.delete_batch(objects).await
+    }
+
+    fn folder(&self) -> Option<&Path> {
+        self.opened.get()?.folder()
     }
 
     async fn immutability(&self) -> Result<Immutability> {

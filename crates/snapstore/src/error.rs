@@ -40,8 +40,10 @@ pub enum ErrorKind {
     ClockSkewed,
     /// The response violates the protocol. Nothing is known about the result of the request.
     BadResponse,
-    /// The payload is too large or its form isn't accepted, or the disk is full.
+    /// The payload is too large, or its form isn't accepted.
     PayloadRejected,
+    /// The disk is full, or a quota is used up.
+    StoreFull,
     /// The content isn't the expected one: size, checksum or hash differ.
     Corrupt,
     /// No final snapshot was stored within the timeout.
@@ -100,7 +102,7 @@ impl ErrorKind {
             Self::TooSlow => Reason::StoreTooSlow,
             Self::ClockSkewed => Reason::ClockSkewed,
             Self::BadResponse => Reason::BadResponse,
-            Self::PayloadRejected => Reason::PayloadRejected,
+            Self::PayloadRejected | Self::StoreFull => Reason::PayloadRejected,
             Self::Corrupt => Reason::Corrupt,
             Self::NoFinalSnapshot => Reason::NoFinalSnapshot,
             Self::NothingToCopy => Reason::NothingToCopy,
@@ -137,6 +139,7 @@ impl ErrorKind {
             Self::ClockSkewed => "clock skew",
             Self::BadResponse => "unexpected response from the store",
             Self::PayloadRejected => "payload rejected",
+            Self::StoreFull => "the store is full",
             Self::Corrupt => "damaged or unexpected content",
             Self::NoFinalSnapshot => "no final snapshot",
             Self::NothingToCopy => "nothing to copy",

@@ -293,6 +293,10 @@ impl ObjectStore for LocalStore {
         self.run(&action, remove).await
     }
 
+    fn folder(&self) -> Option<&Path> {
+        Some(&self.container)
+    }
+
     async fn immutability(&self) -> Result<Immutability> {
         Ok(Immutability::default())
     }
@@ -416,9 +420,8 @@ fn from_io(error: &io::Error, action: &str) -> Error {
         io::ErrorKind::NotFound => ErrorKind::NotFound,
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => ErrorKind::AccessDenied,
         io::ErrorKind::AlreadyExists => ErrorKind::AlreadyExists,
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge => {
-            ErrorKind::PayloadRejected
-        }
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorKind::StoreFull,
+        io::ErrorKind::FileTooLarge => ErrorKind::PayloadRejected,
         io::ErrorKind::TimedOut | io::ErrorKind::StaleNetworkFileHandle => ErrorKind::Unreachable,
         _ => ErrorKind::Other,
     };

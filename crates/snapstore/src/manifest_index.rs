@@ -19,7 +19,7 @@ use std::{
     sync::Arc,
 };
 
-use etcd_storage::chain::SnapshotKind;
+use etcd_storage::{auth::AuthState, chain::SnapshotKind};
 use futures::future::try_join_all;
 use jiff::Timestamp;
 
@@ -44,12 +44,16 @@ pub struct ManifestIndex {
 /// The indexed part of [`SnapshotMetadata`]. It is kept small, because a day can have thousands of deltas.
 #[derive(Debug, Default)]
 pub(crate) struct Entry {
-    trust: Trust,
+    pub(crate) trust: Trust,
     /// `None` if the snapshot is unattributed.
     timeline: Option<Timeline>,
     pub(crate) scheduled: Option<bool>,
     pub(crate) keys: Option<i64>,
     pub(crate) fewer_keys_accepted: bool,
+    pub(crate) is_compacted: bool,
+    pub(crate) stored_auth: Option<AuthState>,
+    /// The public key with which a full snapshot is encrypted.
+    pub(crate) recipient: Option<String>,
 }
 
 /// The evidence for an entry, from the weakest to the strongest.
@@ -233,12 +237,19 @@ impl ManifestIndex {
 
 impl Entry {
     fn new(name: &SnapshotName, metadata: &SnapshotMetadata, trust: Trust) -> Self {
+        let encryption = metadata
+            .encryption
+            .as_ref()
+            .filter(|_| name.kind == SnapshotKind::Full);
         Self {
             trust,
             timeline: Timeline::of_snapshot(name, metadata),
             scheduled: metadata.scheduled,
             keys: metadata.keys,
             fewer_keys_accepted: metadata.fewer_keys_accepted,
+            is_compacted: metadata.state_time.is_some(),
+            stored_auth: metadata.stored_auth(),
+            recipient: encryption.map(|key| key.recipient.clone()),
         }
     }
 

@@ -31,7 +31,7 @@ impl SnapshotStore {
         let mut left = self.left_probes.lock().await;
         left.retain(|probe| probe.written_at.elapsed() < WINDOW);
         if let Some(newest) = left.last().filter(|_| left.len() >= MAX_LEFT) {
-            self.digest(&newest.object).await?;
+            self.digest(&newest.object, None).await?;
             if let Err(error) = self.delete_probes(&mut left).await {
                 return Ok(Some(error));
             }
@@ -43,7 +43,7 @@ impl SnapshotStore {
             object: object.clone(),
             written_at: Instant::now(),
         });
-        let read = self.digest(&object).await;
+        let read = self.digest(&object, None).await;
         let deleted = self.delete_probes(&mut left).await;
         read.map(|_| deleted.err())
     }

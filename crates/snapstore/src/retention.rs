@@ -13,11 +13,12 @@
 //!   push out a week of backups in minutes.
 //! - A prefix may be shared, so objects with unknown names are never deleted. Nor are snapshots whose manifests name
 //!   another Etcd, provided that [`Rules::cluster`] is set.
+//! - A store without room gives up only what the defaults keep, and never the last 24 hours.
 //! - A timeline that a restore has abandoned stays whole for a week, because only it has the writes that were undone.
 //!
 //! # Example
 //!
-//! The limit is one full snapshot, and the retention window is 24 hours. The store has verified, scheduled full
+//! The user has set a limit of one full snapshot, and a retention window of 24 hours. The store has verified, scheduled full
 //! snapshots at revisions 100 (Monday 06:00), 200 (Monday 12:00) and 300 (Tuesday 12:00), with deltas in between. On
 //! Tuesday at 13:00, the chain of 300 stays because it is the newest. The chain of 200 is beyond the limit, but stays
 //! because a restore to Monday 13:00 needs it. The chain of 100 was superseded 25 hours ago, so it is deleted: first
@@ -78,7 +79,7 @@ pub fn plan<'a>(
         timeline.retained = retention_off.or(timeline.retained);
     }
     let planner = Planner {
-        policy: &rules.policy,
+        rules,
         manifests,
         without_base: decide_deltas_without_base(listing),
         omitted: &listing.omitted,

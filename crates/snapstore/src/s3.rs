@@ -13,7 +13,7 @@ mod settings;
 mod upload;
 mod xml;
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::HashSet, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use http::{HeaderMap, Method};
@@ -22,12 +22,17 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 pub(crate) use self::client::Client;
+use self::{client::Digest, features::Features};
 use crate::{
     bucket_client::{BucketClient, Location},
     error::{Error, ErrorKind, Result, if_found, if_permitted},
     paths::{Paths, RARELY},
     store::{ByteStream, Immutability, ListedObject, Object},
-    transport::{download, headers::text, request::Request},
+    transport::{
+        download,
+        headers::text,
+        request::{self, Request},
+    },
 };
 
 const WITHOUT_VERSIONS: &str =
@@ -95,6 +100,27 @@ impl BucketClient for Client {
             Some(false) => Err(denied),
             None => Err(stays.with_source(denied)),
         }
+    }
+
+    async fn delete_batch(&self, location: &Location, objects: &[&Object]) -> Result<HashSet<String>> {
+        let action = location.action("delete several objects of");
+        // A server's XML parser may change white space, and so delete the object of another prefix.
+        let keys = objects.iter().map(|object| object.key.as_str());
+        let keys = keys.filter(|key| !key.contains(|c: char| c.is_whitespace() || c.is_control()));
+        let request = Request {
+            method: Method::POST,
+            body: xml::Delete::document(keys, &action)?.into(),
+            ..Request::query(vec![("delete", "")])
+        };
+        // The request needs a checksum, and MD5 is the only one that all servers accept for it.
+        let features = Features {
+            sha256: false,
+            conditional: false,
+        };
+        let digest = Digest::of(&request.body);
+        let response = self.send_content(request, digest, features, &action).await?;
+        let result: xml::DeleteResult = xml::parse(&request::read(response, &action).await?, &action)?;
+        Ok(result.deleted.into_iter().map(|deleted| deleted.key).collect())
     }
 
     /// The object's headers show its lock only to those who may read that, so the bucket's default counts too.

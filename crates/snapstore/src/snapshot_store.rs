@@ -229,7 +229,7 @@ impl SnapshotStore {
         else {
             return Ok(None);
         };
-        let digest = self.digest(&found.object).await?;
+        let digest = self.digest(&found.object, None).await?;
         Ok((digest == sent).then_some(found))
     }
 
@@ -283,9 +283,9 @@ impl SnapshotStore {
         self.objects.delete(object).await
     }
 
-    /// Reads an object to its end.
-    pub async fn digest(&self, object: &Object) -> Result<Digest> {
-        digest_of(self.get(object, None).await?).await
+    /// Reads an object to its end, or `range` of its bytes.
+    pub async fn digest(&self, object: &Object, range: Option<Range<u64>>) -> Result<Digest> {
+        digest_of(self.get(object, range).await?).await
     }
 
     /// The stored bytes that the snapshot's manifest describes. For a packed delta, the stream fails if the trailer is damaged.

@@ -1,7 +1,7 @@
 //! The interface that each provider implements: list, read, write and delete objects.
 //! [`SnapshotStore`](crate::SnapshotStore) interprets their names and contents.
 
-use std::{fmt, ops::Range};
+use std::{collections::HashSet, fmt, ops::Range, path::Path};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -13,6 +13,9 @@ use crate::{body::Body, error::Result, name::SnapshotName, paths::Paths};
 
 /// Bytes read from a store.
 pub type ByteStream = BoxStream<'static, Result<Bytes>>;
+
+/// The most objects for [`ObjectStore::delete_batch`].
+pub(crate) const MAX_BATCH: usize = 1000;
 
 /// Objects below one prefix of one bucket.
 ///
@@ -51,6 +54,17 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
     /// Deletes an object. One that doesn't exist counts as deleted. Fails with
     /// [`ErrorKind::Locked`](crate::ErrorKind::Locked) while the store protects it.
     async fn delete(&self, object: &Object) -> Result<()>;
+
+    /// Deletes up to 1,000 objects without versions with one request, if the store can. Returns the keys whose deletion the store has
+    /// confirmed. For any other object, [`Self::delete`] tells what is in the way.
+    async fn delete_batch(&self, _objects: &[&Object]) -> Result<HashSet<String>> {
+        Ok(HashSet::new())
+    }
+
+    /// The folder of a store in the file system.
+    fn folder(&self) -> Option<&Path> {
+        None
+    }
 
     /// What the bucket promises about new objects.
     async fn immutability(&self) -> Result<Immutability>;

@@ -1,11 +1,11 @@
 //! A stub of S3 over a folder, for faults that can't be provoked on a real server: partial uploads, errors
 //! and incomplete listings. It supports the requests that a steward makes, and doesn't check signatures.
 
+mod bucket;
 mod download;
 
 use std::{
     collections::BTreeMap,
-    fmt::Write as _,
     fs,
     path::{Path, PathBuf},
     sync::Arc,
@@ -20,7 +20,6 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri},
     response::{IntoResponse as _, Redirect, Response},
 };
-use jiff::Timestamp;
 use md5::{Digest as _, Md5};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -265,7 +264,6 @@ impl Shared {
             .strip_prefix(BUCKET)
             .context("another bucket")?
             .trim_start_matches('/');
-        let query = uri.query().unwrap_or_default();
         match self.state.lock().fault {
             S3Fault::Unavailable => return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "SlowDown")),
             S3Fault::NotFound => return Ok(StatusCode::NOT_FOUND.into_response()),
@@ -274,63 +272,13 @@ impl Shared {
             _ => {}
         }
         if key.is_empty() {
-            return self.respond_for_bucket(query);
+            return self.respond_for_bucket(uri, body);
         }
         match *method {
             Method::PUT => self.put(key, headers, body),
             Method::DELETE => self.delete(key),
             _ => self.read(key, headers, *method == Method::HEAD),
         }
-    }
-
-    fn respond_for_bucket(&self, query: &str) -> anyhow::Result<Response> {
-        let has = |name: &str| query.split('&').any(|part| part.split('=').next() == Some(name));
-        if has("list-type") {
-            let prefix = query.split('&').find_map(|part| part.strip_prefix("prefix="));
-            return Ok(self
-                .list(&prefix.unwrap_or_default().replace("%2F", "/"))?
-                .into_response());
-        }
-        let document = if has("uploads") {
-            "<ListMultipartUploadsResult><IsTruncated>false</IsTruncated></ListMultipartUploadsResult>"
-        } else {
-            "<VersioningConfiguration/>"
-        };
-        Ok(document.into_response())
-    }
-
-    fn list(&self, prefix: &str) -> anyhow::Result<String> {
-        let folder = self.folder.join(prefix);
-        let state = self.state.lock();
-        let mut objects = Vec::new();
-        if folder.exists() {
-            for entry in fs::read_dir(folder)? {
-                let entry = entry?;
-                let meta = entry.metadata()?;
-                let name = entry.file_name().to_string_lossy().into_owned();
-                objects.push((name, meta.len(), meta.modified()?));
-            }
-        }
-        objects.sort();
-        if state.fault == S3Fault::StaleListing {
-            objects.retain(|(_, _, modified)| *modified < state.since);
-        }
-        let is_truncated = matches!(state.fault, S3Fault::TruncatedListing | S3Fault::EndlessListing);
-        if is_truncated {
-            objects.truncate(objects.len() / 2);
-        }
-        let mut text = format!("<ListBucketResult><IsTruncated>{is_truncated}</IsTruncated>");
-        if state.fault == S3Fault::EndlessListing {
-            text += "<NextContinuationToken>again</NextContinuationToken>";
-        }
-        for (name, size, modified) in objects {
-            let modified = Timestamp::try_from(modified)?;
-            write!(
-                text,
-                "<Contents><Key>{prefix}{name}</Key><Size>{size}</Size><LastModified>{modified}</LastModified></Contents>",
-            )?;
-        }
-        Ok(text + "</ListBucketResult>")
     }
 
     fn put(&self, key: &str, headers: &HeaderMap, body: &Bytes) -> anyhow::Result<Response> {

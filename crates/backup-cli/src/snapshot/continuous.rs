@@ -134,7 +134,7 @@ async fn check(args: &Args) -> Result<(Arc<Endpoints>, Arc<SnapshotStore>), CliE
     store.list_newest().await?;
     match store.probe(&format!("{:016x}", rand::random::<u64>())).await {
         // Only a running steward deletes old backups.
-        Err(error) if error.kind() == ErrorKind::PayloadRejected => {
+        Err(error) if error.kind() == ErrorKind::StoreFull => {
             warn!(error = error_chain(&error), "the store is full");
             return Ok((endpoints, store));
         }

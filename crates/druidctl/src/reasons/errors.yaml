@@ -420,7 +420,7 @@ sections:
     meaning: "A response of the store violates the protocol: a listing is incomplete, repeats itself or goes backwards, or the response contains an unexpected document, or none at all. The steward never treats this as an empty or short listing."
     next: "Check the store, and what is in front of it: proxies and login pages may answer instead."
   - reasons: [PayloadRejected]
-    meaning: The object is too large, or the store is full. A Local store leaves a [reserve](../reference/resources.md#the-reserve-of-disk-space) of its disk free.
+    meaning: The object is too large, or the store is full. A Local store leaves a [reserve](../reference/resources.md#the-reserve-of-disk-space) of its disk free. With the default retention, a full store [gives up its oldest days](../reference/retention.md#a-store-without-room) first.
     next: Check the quota of the bucket, or the disk of a Local store. Make room there, or keep fewer backups.
   - reasons: [Corrupt]
     meaning: "The content of an object is damaged. For an upload, this means that the store contains something other than what was sent. The upload then doesn't count: the steward removes the object or names it in the message, and uploads the data again under another name."

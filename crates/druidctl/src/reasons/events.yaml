@@ -161,6 +161,10 @@ sections:
   - reasons: [HistoryUnproven]
     with: Normal, Warning
     meaning: "The newest backups may belong to another cluster: they have no snapshot manifest, like the backups of etcd-backup-restore, or etcd has compacted their last revision, or the store only lists their full snapshot. Their chain isn't continued, and a full snapshot begins a new chain. The Event is Normal if this cluster has replaced the cluster that stored them, or if signing was switched on or off."
+  - reasons: [BackupsShortened]
+    with: Warning
+    meaning: The store or the second store was full, so [its oldest day was deleted early](../reference/retention.md#a-store-without-room). The message says how far back the backups reach.
+    next: Enlarge the store, or set `spec.backup.deltaSnapshotRetentionPeriod` to a time that fits.
   - reasons: [ManyBackups]
     with: Warning
     meaning: The store approaches the number of objects that `list`, `explain` and copies can handle. Backups, restores and retention keep working beyond that limit.

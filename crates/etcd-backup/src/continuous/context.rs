@@ -26,6 +26,7 @@ use super::{
     },
     member::{Check, Event, Finding, Member, Report},
     metrics::BackupMetrics,
+    room::RoomRequests,
     settings::BackupSettings,
 };
 use crate::{
@@ -75,8 +76,7 @@ pub(super) struct BackupContext {
     pub(super) plausible_fulls: PlausibleFulls,
     /// The failures and warnings that were already logged and published as Events.
     pub(super) reported: EventDeduplicator,
-    /// Tells retention that a snapshot has found no room.
-    pub(super) room_needed: Arc<Notify>,
+    pub(super) room: RoomRequests,
     /// Tells the watch of the prefix that the store has a full snapshot that the owner doesn't know.
     pub(super) listing_due: Arc<Notify>,
     /// The last finding of each check since this steward was elected.
@@ -103,7 +103,7 @@ impl BackupContext {
             manifests: SharedManifests::default(),
             plausible_fulls: PlausibleFulls::default(),
             reported: EventDeduplicator::default(),
-            room_needed: Arc::default(),
+            room: RoomRequests::default(),
             listing_due: Arc::default(),
             checks: Arc::default(),
             state: Arc::default(),
@@ -330,7 +330,7 @@ impl BackupContext {
         Ok(Rules {
             policy: self.settings.retention,
             cluster: Some(self.cluster_id().ok_or_else(unknown)?),
-            is_second_store: false,
+            ..Rules::default()
         })
     }
 

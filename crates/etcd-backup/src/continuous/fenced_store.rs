@@ -2,6 +2,7 @@
 //! all further deletions. Other calls, including `put`, pass through unchecked.
 
 use std::{
+    collections::HashSet,
     ops::Range,
     sync::atomic::{AtomicBool, Ordering},
 };
@@ -72,6 +73,11 @@ impl ObjectStore for FencedStore<'_> {
     async fn delete(&self, object: &Object) -> Result<(), Error> {
         self.check_fence(&format!("delete {}", object.key)).await?;
         self.objects.delete(object).await
+    }
+
+    async fn delete_batch(&self, objects: &[&Object]) -> Result<HashSet<String>, Error> {
+        self.check_fence("delete several objects").await?;
+        self.objects.delete_batch(objects).await
     }
 
     async fn immutability(&self) -> Result<Immutability, Error> {

@@ -1,9 +1,13 @@
 //! Reports whether backups work. The backup state, the member's status and the metrics are updated at each failure.
 //! The log and Events get each reason only once, so that retries don't flood them.
 
+use std::io;
+
+use file_system::space::is_same_disk;
+use jiff::Timestamp;
 use process_basics::{HasReason as _, error_chain};
 use reason_codes::Reason;
-use snapstore::SnapshotKind;
+use snapstore::{ErrorKind, SnapshotKind};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -33,9 +37,7 @@ impl BackupContext {
             at: Instant::now(),
         };
         self.update_state(|state| state.failures.add(kind, failure));
-        if error.lacks_room() {
-            self.room_needed.notify_one();
-        }
+        self.request_room_after(error);
         self.report_remaining().await;
         self.metrics.snapshot_failed(reason);
         if self.reported.is_new_failure(reason) {
@@ -45,6 +47,37 @@ impl BackupContext {
             self.publish(reason != Reason::EtcdUnreachable, "Backup", reason, &message)
                 .await;
         }
+    }
+
+    fn request_room_after(&self, error: &BackupError) {
+        if !error.lacks_room() {
+            return;
+        }
+        // A proxy's limit for uploads, the pod's limit and another disk must not cost any backups.
+        let is_store_full = match error {
+            BackupError::Store { source, .. } => source.kind() == ErrorKind::StoreFull,
+            BackupError::ScratchFull(cause) if cause.kind() == io::ErrorKind::StorageFull => {
+                let folder = self.store.objects().folder();
+                folder.is_some_and(|folder| is_same_disk(folder, &self.settings.temp))
+            }
+            _ => false,
+        };
+        self.room.request(is_store_full);
+    }
+
+    /// Reports that the oldest backups were given up in the store with this `location`.
+    pub(super) async fn report_shortened(&self, location: &str, oldest: Option<Timestamp>) {
+        let reach = oldest.map_or_default(|time| format!(", and the others reach back to {time:.0}"));
+        let note = format!(
+            "{location} is full, so its oldest backups were deleted early{reach}: enlarge the store, or set a \
+             shorter retention"
+        );
+        warn!(
+            reason = Reason::BackupsShortened.as_str(),
+            note, "backups continue"
+        );
+        self.warning_event("Retention", Reason::BackupsShortened, &note)
+            .await;
     }
 
     /// Reports a fault of the mounted Secrets, or its end, if that has changed. A stored snapshot doesn't clear the

@@ -7,6 +7,7 @@
 //!   Otherwise a damaged or nearly empty snapshot could displace the last good one.
 //! - Whether something is due is decided from the listing that the tasks share, at no cost. What is deleted is decided from
 //!   a fresh one.
+//! - A day is given up for a full store only if nothing else is due, and only if that deletes something.
 //! - Each deletion checks the fence, so a former leader stops in the middle of a run.
 //!
 //! # Example
@@ -22,7 +23,7 @@ use process_basics::{backoff::jitter, error_chain};
 use snapstore::{
     Error, ManifestIndex, ObjectStore, SnapshotKind, StoredSnapshot,
     manifest::SignaturePolicy,
-    retention::{Action, Decision, RetentionSummary, Rule, Sweep, plan},
+    retention::{Action, Decision, RetentionSummary, Rule, Rules, Sweep, plan},
 };
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
@@ -44,14 +45,14 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     };
     let (reported, mut locked) = (EventDeduplicator::default(), 0);
     let mut delay = period.min(MAX_FIRST_DELAY);
-    let mut last_sweep = None;
+    let mut sweeps = Sweeps::default();
     loop {
         // Each snapshot attempt that runs out of space ends the wait, so the run after the first verification isn't
         // missed.
-        let _ = timeout(jitter(delay), context.room_needed.notified()).await;
+        let _ = timeout(jitter(delay), context.room.next()).await;
         delay = period;
         let store = FencedStore::new(&context.store, fence);
-        let Some(collected) = delete_if_due(context, &store, &mut last_sweep).await.transpose() else {
+        let Some(collected) = sweeps.run(context, &store).await.transpose() else {
             continue;
         };
         if let Ok(collected) = &collected {
@@ -76,50 +77,111 @@ pub(super) async fn run(context: &BackupContext, fence: &Fence) -> Infallible {
     }
 }
 
-/// A sweep that had no failure.
-struct LastSweep {
-    at: Instant,
-    /// The keys of the objects for which it has run. They are in the shared listing until that is renewed, or for good if
-    /// their chain is only due because its deltas aren't listed.
-    due: HashSet<String>,
+/// What the backup owner remembers from one sweep to the next.
+#[derive(Default)]
+struct Sweeps {
+    /// When the last sweep ended, unless it had a failure.
+    succeeded_at: Option<Instant>,
+    /// The keys of the objects for which that sweep has run, and the rules. They are in the shared listing until that is renewed, or
+    /// for good if their chain is only due because its deltas aren't listed.
+    due: HashSet<(String, Rule)>,
+    /// The time of the oldest full snapshot that was to stay.
+    oldest: Option<Timestamp>,
+    given_up_before: Option<Timestamp>,
 }
 
-/// Returns `None` if nothing has become due since the last sweep.
-async fn delete_if_due(
-    context: &BackupContext,
-    objects: &dyn ObjectStore,
-    last: &mut Option<LastSweep>,
-) -> Result<Option<RetentionSummary>, Error> {
-    let (store, verified) = (&context.store, context.verified.names());
-    let is_verified =
-        |full: &StoredSnapshot| verified.contains(&full.name) && context.plausible_fulls.contains(&full.name);
-    let rules = context.retention_rules()?;
-    let listing = context.listing.last(store).await?.with_all_fulls();
-    let mut manifests = context.manifests.refreshed(store, &listing).await?;
-    let decisions = plan(&listing, &manifests, &rules, is_verified, Timestamp::now());
-    let oldest = oldest_full_time(&decisions, &manifests, store.signatures());
-    context.tell_member(Report::OldestFull(oldest));
+impl Sweeps {
+    /// Deletes what is due, or else the oldest day of a full store. Returns `None` if there was no reason for a sweep.
+    async fn run(
+        &mut self,
+        context: &BackupContext,
+        objects: &dyn ObjectStore,
+    ) -> Result<Option<RetentionSummary>, Error> {
+        let is_store_full = context.room.take_store_full();
+        let mut rules = Rules {
+            given_up_before: self.given_up_before,
+            ..context.retention_rules()?
+        };
+        let has_found_nothing =
+            |summary: &Option<_>| summary.as_ref().is_none_or(RetentionSummary::has_found_nothing);
+        let mut summary = self.delete_if_due(context, objects, &rules).await?;
+        while is_store_full
+            && has_found_nothing(&summary)
+            && rules.give_up_a_day(self.oldest, Timestamp::now())
+        {
+            self.succeeded_at = None;
+            summary = self.delete_if_due(context, objects, &rules).await?;
+        }
+        if summary.as_ref().is_some_and(RetentionSummary::has_made_room) {
+            // An upload that has failed meanwhile may fit now.
+            context.room.take_store_full();
+            if self.given_up_before != rules.given_up_before {
+                self.given_up_before = rules.given_up_before;
+                context.listing.fresh(&context.store).await?;
+                self.find_due(context, &rules).await?;
+                context
+                    .report_shortened(context.store.location(), self.oldest)
+                    .await;
+            }
+        }
+        Ok(summary)
+    }
 
-    let due = decisions.iter().filter(|decision| decision.may_be_due());
-    let due: HashSet<_> = due.map(|decision| decision.object.key.clone()).collect();
-    let is_done = |last: &LastSweep| last.at.elapsed() < MAX_PAUSE && due.is_subset(&last.due);
-    if last.as_ref().is_some_and(is_done) {
-        return Ok(None);
+    /// Returns `None` if nothing has become due since the last sweep.
+    async fn delete_if_due(
+        &mut self,
+        context: &BackupContext,
+        objects: &dyn ObjectStore,
+        rules: &Rules,
+    ) -> Result<Option<RetentionSummary>, Error> {
+        let (due, mut manifests) = self.find_due(context, rules).await?;
+        if self.succeeded_at.is_some_and(|at| at.elapsed() < MAX_PAUSE) && due.is_subset(&self.due) {
+            return Ok(None);
+        }
+        self.succeeded_at = None;
+        let examined = self.due.iter().filter(|(_, rule)| *rule == Rule::MayBeRedundant);
+        let sweep =
+            Sweep::new(&context.store, rules).with_examined(examined.map(|(key, _)| key.as_str()).collect());
+        let listing = context.listing.fresh(&context.store).await?;
+        let summary = Box::pin(sweep.run(listing, &mut manifests, is_verified(context), objects)).await?;
+        if summary.failed.is_empty() {
+            (self.succeeded_at, self.due) = (Some(Instant::now()), due);
+        }
+        Ok(Some(summary))
     }
-    *last = None;
-    let listing = context.listing.fresh(store).await?;
-    let sweep = Sweep::new(store, &rules);
-    let summary = Box::pin(sweep.run(listing, &mut manifests, is_verified, objects)).await?;
-    if summary.failed.is_empty() {
-        let at = Instant::now();
-        *last = Some(LastSweep { at, due });
+
+    /// Plans with the shared listing, and reports how far back the backups reach.
+    async fn find_due(
+        &mut self,
+        context: &BackupContext,
+        rules: &Rules,
+    ) -> Result<(HashSet<(String, Rule)>, ManifestIndex), Error> {
+        let store = &context.store;
+        let listing = context.listing.last(store).await?.with_all_fulls();
+        let manifests = context.manifests.refreshed(store, &listing).await?;
+        let decisions = plan(
+            &listing,
+            &manifests,
+            rules,
+            is_verified(context),
+            Timestamp::now(),
+        );
+        self.oldest = oldest_full_time(&decisions, &manifests, store.signatures());
+        context.tell_member(Report::OldestFull(self.oldest));
+        let due = decisions.iter().filter(|decision| decision.may_be_due());
+        let due = due.map(|decision| (decision.object.key.clone(), decision.rule));
+        Ok((due.collect(), manifests))
     }
-    Ok(Some(summary))
+}
+
+fn is_verified(context: &BackupContext) -> impl Fn(&StoredSnapshot) -> bool {
+    let verified = context.verified.names();
+    move |full| verified.contains(&full.name) && context.plausible_fulls.contains(&full.name)
 }
 
 /// How far back the backups reach. Snapshots from before signatures were required may be kept, but no restore accepts
 /// them.
-fn oldest_full_time(
+pub(super) fn oldest_full_time(
     decisions: &[Decision<'_>],
     manifests: &ManifestIndex,
     signatures: SignaturePolicy,

@@ -16,16 +16,17 @@
 //!
 //! See docs/design/0009-second-store.md.
 
-use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+use std::{convert::Infallible, future::pending, mem, sync::Arc, time::Duration};
 
 use backup_basics::ChainIdentity;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use process_basics::{Backoff, backoff::jitter, error_chain};
 use reason_codes::Reason;
 use snapstore::{
     Error, ErrorKind, Listing, SnapshotName, StoredSnapshot,
     copy::{self, Comparison, ComparisonCache, CopyOptions},
-    retention::{Rules, collect, plan},
+    retention::{Rule, Rules, collect, plan},
 };
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -37,6 +38,7 @@ use super::{
     fenced_store::FencedStore,
     findings::{manifests::SharedManifests, verified::VerifiedSnapshots},
     member::{Check, Member, Report},
+    retention::oldest_full_time,
     secrets,
 };
 use crate::verify::{Verdict, verify_snapshot};
@@ -115,7 +117,7 @@ pub(super) async fn copy_before_hibernation(context: &BackupContext) {
 struct SyncFailure {
     reason: Reason,
     message: String,
-    lacks_room: bool,
+    kind: ErrorKind,
 }
 
 impl SyncFailure {
@@ -123,7 +125,7 @@ impl SyncFailure {
         Self {
             reason: error.reason(),
             message: format!("{action}: {}", error_chain(error)),
-            lacks_room: error.kind() == ErrorKind::PayloadRejected,
+            kind: error.kind(),
         }
     }
 }
@@ -138,6 +140,8 @@ struct SecondarySync {
     /// The manifests in the second store. Other Etcds may store their snapshots there, too.
     manifests: SharedManifests,
     reported: EventDeduplicator,
+    /// See [`Rules::given_up_before`]. The copy has to know it too, or it would bring those days back.
+    given_up_before: Mutex<Option<Timestamp>>,
 }
 
 impl SecondarySync {
@@ -149,19 +153,29 @@ impl SecondarySync {
         secondary: &SecondaryStore,
     ) -> Result<(), SyncFailure> {
         let copied = self.copy(context, secondary).await;
+        let failure = copied.as_ref().err().map(|failure| failure.kind);
         // Only retention can make room in a full store.
-        if copied.as_ref().is_err_and(|failure| !failure.lacks_room) {
+        if failure.is_some_and(|kind| !matches!(kind, ErrorKind::StoreFull | ErrorKind::PayloadRejected)) {
             return copied;
         }
-        let pruned = self.prune(context, fence, secondary).await;
+        let pruned = self.prune(context, fence, secondary, failure).await;
         copied.and(pruned)
     }
 
+    fn rules(&self, context: &BackupContext) -> Result<Rules, Error> {
+        Ok(Rules {
+            given_up_before: *self.given_up_before.lock(),
+            ..context.retention_rules()?
+        })
+    }
+
+    /// Deletes what is due. If nothing is, and the copy's `failure` says that the store is full, deletes the oldest day.
     async fn prune(
         &self,
         context: &BackupContext,
         fence: &Fence,
         secondary: &SecondaryStore,
+        failure: Option<ErrorKind>,
     ) -> Result<(), SyncFailure> {
         let checked = secondary.store.check_secrets();
         checked.map_err(|error| {
@@ -173,15 +187,39 @@ impl SecondarySync {
         let store = FencedStore::new(&secondary.store, fence);
         let unlisted =
             |error: Error| SyncFailure::new("old backups in the second store can't be listed", &error);
-        let rules = Rules {
+        let mut rules = Rules {
             is_second_store: true,
-            ..context.retention_rules().map_err(unlisted)?
+            ..self.rules(context).map_err(unlisted)?
         };
         let (listing, manifests) = self.manifests.list(&secondary.store).await.map_err(unlisted)?;
         let base = self.verify_base(context, secondary, &listing).await?;
         let is_verified = |full: &StoredSnapshot| base == Some(&full.name);
-        let decisions = plan(&listing, &manifests, &rules, is_verified, Timestamp::now());
-        let collected = collect(&store, &decisions, Timestamp::now()).await;
+        let originals = context
+            .listing
+            .last(&context.store)
+            .await
+            .map_err(unlisted)?
+            .with_all_fulls();
+        let is_original = |name| originals.snapshots.iter().any(|stored| stored.name == name);
+        let (collected, oldest) = loop {
+            let now = Timestamp::now();
+            let mut decisions = plan(&listing, &manifests, &rules, is_verified, now);
+            // The first store may need a full snapshot that this one doesn't, and the next copy would bring it back.
+            decisions.retain(|decision| {
+                decision.rule != Rule::Redundant || !decision.name.cloned().is_some_and(is_original)
+            });
+            let oldest = oldest_full_time(&decisions, &manifests, secondary.store.signatures());
+            let collected = collect(&store, &decisions, now).await;
+            let needs_room = failure == Some(ErrorKind::StoreFull) && collected.has_found_nothing();
+            if !(needs_room && rules.give_up_a_day(oldest, now)) {
+                break (collected, oldest);
+            }
+        };
+        if collected.has_made_room()
+            && mem::replace(&mut *self.given_up_before.lock(), rules.given_up_before) != rules.given_up_before
+        {
+            context.report_shortened(secondary.store.location(), oldest).await;
+        }
         match collected.failed.first() {
             Some(failed) if !store.has_refused() => {
                 let action = format!("{} can't be deleted from the second store", failed.key);
@@ -236,7 +274,7 @@ impl SecondarySync {
             |error: Error| SyncFailure::new("the backups can't be copied to the second store", &error);
         let (_, manifests) = self.originals.list(&context.store).await.map_err(uncopied)?;
         let options = CopyOptions {
-            retention: Some((context.retention_rules().map_err(uncopied)?, Arc::new(manifests))),
+            retention: Some((self.rules(context).map_err(uncopied)?, Arc::new(manifests))),
             unverified: context.plausible_fulls.implausible(),
             // Comparing the content at every run would cost too much. Snapshots that have manifests are compared by
             // their manifests, and the result is cached.

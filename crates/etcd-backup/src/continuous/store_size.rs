@@ -37,16 +37,20 @@ async fn estimate(context: &BackupContext) -> Option<usize> {
     let listing = context.listing.last(&context.store).await.ok()?;
     let oldest = listing.snapshots.iter().map(StoredSnapshot::taken_at).min()?;
     let reach = context.settings.retention.delta_reach(age(oldest));
-    extrapolate(chain.deltas.len(), age(chain.full?.taken_at()), reach)
+    let objects = chain
+        .deltas
+        .iter()
+        .map(|delta| 1 + usize::from(!delta.name.is_packed));
+    extrapolate(objects.sum(), age(chain.full?.taken_at()), reach)
 }
 
-/// The deltas and manifests of the time `reach`, if a chain of this `age` has so many `deltas`.
-fn extrapolate(deltas: usize, age: Duration, reach: Duration) -> Option<usize> {
+/// The deltas and manifests of the time `reach`, if a chain of this `age` has so many such `objects`.
+fn extrapolate(objects: usize, age: Duration, reach: Duration) -> Option<usize> {
     let (age, reach) = (
         usize::try_from(age.as_secs()).ok()?,
         usize::try_from(reach.as_secs()).ok()?,
     );
-    (age as u64 >= INTERVAL.as_secs()).then(|| (2 * deltas).saturating_mul(reach) / age)
+    (age as u64 >= INTERVAL.as_secs()).then(|| objects.saturating_mul(reach) / age)
 }
 
 #[cfg(test)]
@@ -56,7 +60,7 @@ mod tests {
     #[test]
     fn deltas_of_a_second_are_warned_of_before_a_week_is_over() {
         let after_days =
-            |days: u64| extrapolate(1800, Duration::from_mins(30), Duration::from_hours(24 * days));
+            |days: u64| extrapolate(3600, Duration::from_mins(30), Duration::from_hours(24 * days));
         assert!(after_days(5).is_some_and(|objects| objects < WARN_AT));
         assert!(after_days(6).is_some_and(|objects| (WARN_AT..MAX_LISTED_OBJECTS).contains(&objects)));
     }

@@ -3,6 +3,7 @@
 
 use std::io;
 
+use jiff::Timestamp;
 use kube_objects::undelete::{Obstacle, Problem};
 use process_basics::{HasReason, Retry};
 use reason_codes::Reason;
@@ -110,10 +111,10 @@ pub enum Searched {
     #[error("the backups contain no deletion of such an object")]
     All,
     #[error(
-        "the backups contain no deletion of such an object from revision {0} on, and the changes just \
-         before are missing or damaged"
+        "the backups contain no deletion of such an object since {0:.0}. The changes before that time have expired, \
+         or are missing or damaged, but an older full snapshot may still have the object"
     )]
-    BackToGap(i64),
+    Since(Timestamp),
 }
 
 impl From<Refusal> for KeyRestoreError {

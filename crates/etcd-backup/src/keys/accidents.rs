@@ -17,6 +17,8 @@ pub struct AccidentSearch {
     /// That of the snapshot that is being read.
     time: Timestamp,
     has_left_timeline: bool,
+    /// See [`Self::horizon`].
+    horizon: Option<Timestamp>,
     prefix: Vec<u8>,
 }
 
@@ -28,6 +30,7 @@ impl AccidentSearch {
             search: Search::new(selector, needed),
             time: Timestamp::now(),
             has_left_timeline: false,
+            horizon: None,
         }
     }
 
@@ -52,7 +55,13 @@ impl AccidentSearch {
             }),
             // The revisions of an earlier timeline mean other states.
             LogItem::Note(Note::Abandoned { .. }) => self.has_left_timeline = true,
-            LogItem::Note(Note::Gap(missing)) => self.search.cut_off(missing.to + 1, self.time),
+            LogItem::Note(Note::Gap(missing)) => {
+                self.horizon.get_or_insert(self.time);
+                self.search.cut_off(missing.to + 1, self.time);
+            }
+            LogItem::Note(Note::Beginning { .. }) => {
+                self.horizon.get_or_insert(self.time);
+            }
             LogItem::Note(_) => {}
         }
     }
@@ -60,6 +69,11 @@ impl AccidentSearch {
     /// Whether the rest of the log can't alter which accident is meant.
     pub fn is_complete(&self) -> bool {
         self.has_left_timeline || self.search.is_complete(self.time)
+    }
+
+    /// The time of the oldest snapshot that was searched, if the backups lack the changes before that snapshot.
+    pub fn horizon(&self) -> Option<Timestamp> {
+        self.horizon
     }
 
     /// The keys whose values the log lacks, and the revision that has them.

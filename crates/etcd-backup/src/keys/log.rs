@@ -3,7 +3,6 @@
 //! A restore needs one unbroken chain. A log continues past full snapshots, gaps and restores, and adds a [`Note`] for
 //! whatever it can't show.
 
-mod indexes;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -22,12 +21,10 @@ use snapstore::{Listing, SnapshotKind, SnapshotStore, StoredSnapshot};
 use tokio::runtime::Handle;
 
 pub use self::steps::Span;
-use self::{
-    indexes::Indexes,
-    steps::{Clusters, Reading, Relevance, Step, Steps},
-};
+use self::steps::{Clusters, Reading, Relevance, Step, Steps};
 use super::{Progress, Query};
 use crate::{
+    indexes::Indexes,
     restore::{
         Backups, ChainError, ReadManifest, Refusal, RestorePoint, RevisionRange, Rules, UnusableSnapshot,
     },
@@ -124,7 +121,7 @@ pub fn log<E: From<Refusal>>(
     let is_named = matches!(rules.point, RestorePoint::Snapshot(_));
     let (listing, clusters) = runtime.block_on(list_snapshots_and_clusters(store, rules, span))?;
     let snapshots = span.newest_first(listing.snapshots);
-    let mut indexes = Indexes::new(store, &query.options.selection, listing.indexes);
+    let mut indexes = Indexes::new(store, query.options.selection.clone(), listing.indexes);
     clusters.others().try_for_each(|note| each(LogItem::Note(note)))?;
     let mut reader = Reader {
         store,
@@ -175,8 +172,8 @@ async fn add_batch(
     }
     let mut manifests = try_join_all(reads).await?.into_iter();
     for (stored, stand_in) in batch {
-        if let Some(manifest) = stand_in {
-            steps.add(stored, &manifest, Relevance::Unaffected);
+        if let Some(stand_in) = stand_in {
+            steps.add(stored, &stand_in.manifest, Relevance::Unaffected);
         } else if let Some(manifest) = manifests.next() {
             steps.add(stored, &manifest, Relevance::Unknown);
         }

@@ -13,16 +13,19 @@ use etcd_client::{Client, Txn, TxnOp};
 use etcd_storage::{
     bolt::Db,
     compression::{Compression, Encoder},
-    delta::{self, Event},
+    delta::Event,
     dump,
     mvcc::KeyValue,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
-use snapstore::{Body, Provider, SnapshotName, SnapshotStore, StoreConfig, manifest::Signing};
+use snapstore::{Body, SnapshotName};
 use testkit::etcd_server::Etcd;
 
-use crate::values::{Load, Values, random_text};
+use crate::{
+    deltas::{DeltaWriter, encode, format_of, name_of, open_store},
+    values::{Load, Values, random_text},
+};
 
 /// Number of keys that are written in turn.
 const KEYS: f64 = 100_000.0;
@@ -66,7 +69,7 @@ impl Data {
         }
     }
 
-    fn count(&self, of_one: f64) -> u64 {
+    pub(crate) fn count(&self, of_one: f64) -> u64 {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a number of things")]
         let count = (of_one * self.size) as u64;
         count.max(1)
@@ -115,7 +118,10 @@ impl Data {
     /// Makes deltas with manifests of the events after the full snapshot in the store.
     #[tokio::main]
     pub(crate) async fn make_deltas(&self) -> Result<()> {
-        let (base, store) = (base_of(&self.store)?, open_store(&self.store)?);
+        let (base, mut writer) = (
+            base_of(&self.store)?,
+            DeltaWriter::new(&self.store, self.compression)?,
+        );
         let mut events = Vec::new();
         dump::for_each_record(&Db::open(&self.whole)?, |key, value| {
             let revision = key.revision.main;
@@ -126,23 +132,17 @@ impl Data {
             .chunk_by(|one, next| one.mod_revision == next.mod_revision)
             .collect();
         for revisions in revisions.chunks(revisions.len().div_ceil(DELTAS)) {
-            let events = revisions.iter().copied().flatten();
-            let (first, last) = (events.clone().next(), events.clone().next_back());
-            let (first, last) = first.zip(last).context("no events")?;
-            put_delta(
-                &store,
-                self.compression,
-                first.mod_revision..=last.mod_revision,
-                events,
-            )
-            .await?;
+            writer.put(revisions.concat(), Timestamp::now()).await?;
         }
         Ok(())
     }
 
     /// Adds deltas with manifests to the full snapshot in `day`. The state at their end has keys from all of them.
     pub(crate) async fn make_day(&self) -> Result<()> {
-        let (base, store) = (base_of(&self.day)?, open_store(&self.day)?);
+        let (base, mut writer) = (
+            base_of(&self.day)?,
+            DeltaWriter::new(&self.day, self.compression)?,
+        );
         for number in 0..DAY_DELTAS {
             let (first, last) = (
                 base + number * DAY_REVISIONS + 1,
@@ -154,8 +154,9 @@ impl Data {
                 version: revision - first + 1,
                 ..put_of(revision, revision, 1024)
             };
-            let events: Vec<_> = (first..=last).map(event).collect();
-            put_delta(&store, self.compression, first..=last, &events).await?;
+            writer
+                .put((first..=last).map(event).collect(), Timestamp::now())
+                .await?;
         }
         Ok(())
     }
@@ -222,49 +223,18 @@ pub(crate) fn base_of(store: &Path) -> Result<i64> {
         .last_revision)
 }
 
-fn open_store(folder: &Path) -> Result<SnapshotStore> {
-    Ok(StoreConfig::new(Provider::Local, folder.to_string_lossy(), "").open(&Signing::default())?)
-}
-
-/// Stores a delta as a steward does.
-async fn put_delta<'a>(
-    store: &SnapshotStore,
-    compression: Compression,
-    revisions: RangeInclusive<i64>,
-    events: impl IntoIterator<Item = &'a Event>,
-) -> Result<()> {
-    let mut sink = delta::Encoder::new(Encoder::fastest(compression, Vec::new()));
-    events.into_iter().try_for_each(|event| sink.push(event))?;
-    let name = SnapshotName::delta(
-        *revisions.start(),
-        *revisions.end(),
-        Timestamp::now(),
-        compression,
-    );
-    store
-        .put(&name, Body::from_bytes(sink.finish()?.0.finish()?))
-        .await?;
-    Ok(())
-}
-
-/// Like [`put_delta`], but through a file.
+/// Stores a delta through a file.
 #[tokio::main]
 async fn put_large_delta(
     folder: &Path,
     compression: Compression,
     revisions: RangeInclusive<i64>,
-    mut events: impl Iterator<Item = Event>,
+    events: impl Iterator<Item = Event>,
 ) -> Result<()> {
     let file = tempfile::NamedTempFile::new()?;
-    let mut sink = delta::Encoder::new(Encoder::new(compression, BufWriter::new(file.reopen()?), 2));
-    events.try_for_each(|event| sink.push(&event))?;
-    sink.finish()?.0.finish()?.into_inner()?;
-    let name = SnapshotName::delta(
-        *revisions.start(),
-        *revisions.end(),
-        Timestamp::now(),
-        compression,
-    );
+    let sink = Encoder::new(compression, BufWriter::new(file.reopen()?), 2);
+    encode(format_of(compression), sink, events)?.into_inner()?;
+    let name = name_of(&revisions, Timestamp::now(), compression);
     open_store(folder)?
         .put(&name, Body::from_file(file.path()).await?)
         .await?;

@@ -9,10 +9,12 @@
 )]
 
 mod data;
+mod deltas;
 mod measure;
 mod report;
 mod steward;
 mod values;
+mod week;
 
 use std::{env, fs, path::Path};
 
@@ -29,11 +31,12 @@ use self::{
     data::Data,
     measure::{Usage, measure},
     report::{Report, Row},
-    steward::{Steward, text},
+    steward::{Steward, text, with_stored_bytes},
     values::Values,
+    week::Week,
 };
 
-const PARTS: &str = "snapshot,encryption,restore,keys,live,remote,large";
+const PARTS: &str = "snapshot,encryption,restore,keys,live,remote,large,week";
 
 fn main() -> Result<()> {
     let args: Vec<String> = env::args().skip(1).filter(|arg| arg != "--bench").collect();
@@ -134,6 +137,9 @@ impl Bench<'_> {
             )?;
             self.compare(None, &[("many_keys_prove", &|build| build.prove(&many))])?;
             fs::remove_dir_all(many)?;
+        }
+        if has(parts, "week") {
+            self.week(data)?;
         }
         if has(parts, "remote") {
             self.remote(data, hash)?;
@@ -249,9 +255,19 @@ impl Bench<'_> {
             fs::remove_dir_all(&data_dir)?;
             Ok(usage)
         };
-        let cases: [Case<'_>; 4] = [
+        let (from, to) = (
+            format!("if={}", text(&data.whole)),
+            format!("of={}", text(&data_dir)),
+        );
+        let write = || {
+            let usage = measure("dd", [&from, &to, "bs=1M", "conv=fsync"])?;
+            fs::remove_file(&data_dir)?;
+            Ok(usage)
+        };
+        let cases: [Case<'_>; 5] = [
+            ("disk_alone", &|_| write()),
             ("restore", &|build| build.restore(&data.store, Some(hash))),
-            ("restore_state", &|build| build.restore_state(&data.store)),
+            ("restore_state", &|build| build.restore_state(&data.store, &[])),
             ("compact", &|build| build.compact(&data.store)),
             ("verify", &|build| build.verify(&data.store)),
         ];
@@ -268,6 +284,50 @@ impl Bench<'_> {
             (diff, &|build| build.keys(store, &["diff", &from])),
         ];
         self.compare(Some((restore, &|| current.restore(store, None))), &cases)
+    }
+
+    /// The default retention of a week, and questions about what it keeps, in an S3 that takes 30 ms for each request.
+    fn week(&mut self, data: &Data) -> Result<()> {
+        let runtime = Runtime::new()?;
+        let week = runtime.block_on(Week::make(data, self.current))?;
+        let (store, s3) = (&week.store, runtime.block_on(S3Stub::start(&week.store))?);
+        s3.set(S3Fault::Latency);
+        println!(
+            "a write is stored in {} bytes, and would take {} as JSON with zstd",
+            week.bytes_per_write, week.json_bytes_per_write
+        );
+        let remote = self.current.through(&s3);
+        let prune = |name: &str, flags: &[&str]| {
+            let usage = with_stored_bytes(remote.run(&[&["prune"], flags].concat(), store)?, store)?;
+            anyhow::Ok(Row {
+                name: name.to_owned(),
+                usage,
+                peer: None,
+            })
+        };
+        self.rows.push(prune("week_thin_out", &[])?);
+        let thinnest = format!("--at={}", runtime.block_on(week.thinnest_time())?);
+        let log = |build: Steward<'_>, args: &[&str]| {
+            build
+                .through(&s3)
+                .run(&[&["objects", "log", "--namespace=shop"], args].concat(), store)
+        };
+        let cases: [Case<'_>; 4] = [
+            ("week_log_of_a_secret", &|build| log(build, &["secret/db"])),
+            ("week_find_a_deletion", &|build| {
+                log(build, &["configmaps", "--deleted", "--since=16h"])
+            }),
+            ("week_list", &|build| build.through(&s3).list(store)),
+            ("week_restore_of_thinnest_part", &|build| {
+                build.through(&s3).restore_state(store, &[&thinnest])
+            }),
+        ];
+        self.compare(None, &cases)?;
+        self.rows.push(prune(
+            "week_prune_a_day",
+            &["--delta-snapshot-retention-period=144h"],
+        )?);
+        Ok(fs::remove_dir_all(store)?)
     }
 
     /// The chain, and a day of small deltas, from an S3 that takes 30 ms for each request.
@@ -294,7 +354,7 @@ impl Bench<'_> {
                 build.through(&chain).restore(&data.store, Some(hash))
             }),
             ("remote_day_restore_state", &|build| {
-                build.through(&day).restore_state(&data.day)
+                build.through(&day).restore_state(&data.day, &[])
             }),
             ("remote_day_compact", &|build| {
                 build.through(&day).compact(&data.day)

@@ -24,7 +24,7 @@ pub(crate) struct Usage {
     pub(crate) rss_mib: f64,
     /// To a remote store.
     pub(crate) requests: Option<usize>,
-    /// Of the snapshot that was taken.
+    /// Of the store afterwards.
     pub(crate) stored_bytes: Option<u64>,
 }
 

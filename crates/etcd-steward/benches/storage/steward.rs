@@ -65,14 +65,7 @@ impl<'a> Steward<'a> {
             ],
             store,
         )?;
-        let sizes = objects(store)?
-            .into_iter()
-            .map(|object| Ok(fs::metadata(object)?.len()));
-        let stored_bytes = Some(sizes.sum::<Result<_>>()?);
-        Ok(Usage {
-            stored_bytes,
-            ..usage
-        })
+        with_stored_bytes(usage, store)
     }
 
     /// Restores, and compares the hash that etcd reported.
@@ -91,10 +84,14 @@ impl<'a> Steward<'a> {
     }
 
     /// Restores as members do: raises the revision, which drops the history.
-    pub(crate) fn restore_state(&self, store: &Path) -> Result<Usage> {
+    pub(crate) fn restore_state(&self, store: &Path, flags: &[&str]) -> Result<Usage> {
         let data_dir = self.work.join("steward");
         let usage = self.run(
-            &["restore", "--bump-revision=1000", "--data-dir", text(&data_dir)],
+            &[
+                &["restore", "--bump-revision=1000", "--data-dir", text(&data_dir)],
+                flags,
+            ]
+            .concat(),
             store,
         )?;
         fs::remove_dir_all(data_dir)?;
@@ -148,7 +145,7 @@ impl<'a> Steward<'a> {
         for object in objects(source)? {
             fs::hard_link(&object, folder.join(object.file_name().context("no name")?))?;
         }
-        self.run(&["compact", "--temp-dir", text(self.work)], store)?;
+        self.compact_and_keep(store)?;
         let rules = ["--max-backups=1", "--delta-snapshot-retention-period=1s"];
         let usage = self.through(s3).run(&[&["prune"], &rules[..]].concat(), store)?;
         ensure!(objects(store)?.len() < 10, "the deltas weren't deleted");
@@ -156,10 +153,14 @@ impl<'a> Steward<'a> {
         Ok(usage)
     }
 
+    pub(crate) fn compact_and_keep(&self, store: &Path) -> Result<Usage> {
+        self.run(&["compact", "--temp-dir", text(self.work)], store)
+    }
+
     /// Compacts, and deletes the new snapshot.
     pub(crate) fn compact(&self, store: &Path) -> Result<Usage> {
         let before = objects(store)?;
-        let usage = self.run(&["compact", "--temp-dir", text(self.work)], store)?;
+        let usage = self.compact_and_keep(store)?;
         for object in objects(store)?.difference(&before) {
             fs::remove_file(object)?;
         }
@@ -169,7 +170,7 @@ impl<'a> Steward<'a> {
     /// Compacts, and deletes all but the new snapshot.
     pub(crate) fn compact_for_good(&self, store: &Path) -> Result<()> {
         let before = objects(store)?;
-        self.run(&["compact", "--temp-dir", text(self.work)], store)?;
+        self.compact_and_keep(store)?;
         Ok(before.iter().try_for_each(fs::remove_file)?)
     }
 
@@ -180,7 +181,7 @@ impl<'a> Steward<'a> {
         )
     }
 
-    fn run(&self, args: &[&str], store: &Path) -> Result<Usage> {
+    pub(crate) fn run(&self, args: &[&str], store: &Path) -> Result<Usage> {
         // As in a pod.
         let mut command = vec!["MALLOC_ARENA_MAX=1".to_owned()];
         command.extend(
@@ -208,6 +209,16 @@ impl<'a> Steward<'a> {
             ..usage
         })
     }
+}
+
+pub(crate) fn with_stored_bytes(usage: Usage, store: &Path) -> Result<Usage> {
+    let sizes = objects(store)?
+        .into_iter()
+        .map(|object| Ok(fs::metadata(object)?.len()));
+    Ok(Usage {
+        stored_bytes: Some(sizes.sum::<Result<_>>()?),
+        ..usage
+    })
 }
 
 fn objects(store: &Path) -> Result<BTreeSet<PathBuf>> {

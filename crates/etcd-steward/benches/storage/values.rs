@@ -74,7 +74,7 @@ pub(crate) fn random_text(number: u64, len: usize) -> Vec<u8> {
 }
 
 /// An object of one of 200 applications. Those of one application differ in their IDs and times, and every tenth is a Secret.
-fn object(number: u64) -> Vec<u8> {
+pub(crate) fn object(number: u64) -> Vec<u8> {
     let mut random = StdRng::seed_from_u64(number);
     let app = random.random_range(0..200_u64);
     let (mut shared, uid) = (

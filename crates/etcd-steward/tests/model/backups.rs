@@ -36,12 +36,8 @@ impl World {
         let mut identity = access.new_snapshot();
         match &chain {
             Some((_, stored)) if stored.state.revision < state.revision => {
-                let name = SnapshotName::delta(
-                    stored.state.revision + 1,
-                    state.revision,
-                    time(self.tick()),
-                    Compression::Gzip,
-                );
+                let name =
+                    SnapshotName::packed_delta(stored.state.revision + 1, state.revision, time(self.tick()));
                 self.put(name, &database, full);
             }
             Some(_) => {}
@@ -56,7 +52,7 @@ impl World {
             Some((continued, stored)) if stored.state.revision == state.revision => identity = continued,
             Some((continued, _)) => identity.extend(&continued),
             None => {
-                let name = SnapshotName::full(state.revision, time(self.tick()), Compression::Gzip);
+                let name = SnapshotName::full(state.revision, time(self.tick()), Compression::Zstd);
                 self.put(name, &database, full);
                 self.apply_retention();
                 if self.mounted == self.spec && self.spec.retention == retention::Policy::default() {

@@ -16,7 +16,7 @@ use crate::{
     world::{Seen, World},
 };
 
-const DAY: i64 = 24 * 3600;
+const WEEK: i64 = 7 * 24 * 3600;
 
 impl World {
     /// No split brain: at most one cluster has a leader. And no silent rollback: older data serves only if no volume
@@ -105,7 +105,7 @@ impl World {
     }
 
     /// A point-in-time recovery to a random second gives the state of that second, or is refused. With the default
-    /// retention, no second of the last day is refused.
+    /// retention, no second of the last week is refused.
     pub(crate) fn check_point_in_time(&mut self, rng: &mut Rng) -> Result<()> {
         let at = rng.below(self.served.len());
         let (owed, end) = (
@@ -133,13 +133,13 @@ impl World {
         let is_guaranteed = !has_ended
             && self
                 .covered_since
-                .is_some_and(|since| second >= since.max(self.now - DAY));
+                .is_some_and(|since| second >= since.max(self.now - WEEK));
         match store.restore(&rules, &self.spec.keys)? {
             Ok((_, Restored { state, .. })) => ensure!(
                 state.content == owed.content,
                 "a time gives another state: second {second} gives {state:?}, not {owed:?}"
             ),
-            Err(refusal) => ensure!(!is_guaranteed, "a second of the last day is refused: {refusal}"),
+            Err(refusal) => ensure!(!is_guaranteed, "a second of the last week is refused: {refusal}"),
         }
         self.seen.extend(is_guaranteed.then_some(Seen::GuaranteedSecond));
         Ok(())

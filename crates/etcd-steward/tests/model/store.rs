@@ -100,7 +100,7 @@ impl Store {
         let stored = StoredSnapshot {
             name: name.clone(),
             layout: Layout::V2,
-            manifest: Some(object.clone()),
+            manifest: (!name.is_packed).then(|| object.clone()),
             object,
             excluded: false,
         };

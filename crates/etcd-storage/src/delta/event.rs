@@ -33,3 +33,13 @@ pub struct Event {
     /// Set if it may have been written long before it was received: not before this time.
     pub not_before: Option<Timestamp>,
 }
+
+impl Event {
+    /// By how much the event changes the number of keys.
+    pub fn new_keys(&self) -> i64 {
+        match self.kind {
+            EventKind::Put => i64::from(self.create_revision == self.mod_revision),
+            EventKind::Delete => -1,
+        }
+    }
+}

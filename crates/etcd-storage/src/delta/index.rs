@@ -11,6 +11,7 @@ use prost::Message;
 
 use super::{
     error::Error,
+    event::Event,
     messages::{Messages, write_message},
     output::Output,
 };
@@ -33,13 +34,16 @@ struct Head {
     deltas: Vec<IndexedDelta>,
 }
 
-/// Identifies a delta by what a listing shows.
-#[derive(Clone, PartialEq, Eq, Hash, Message)]
+/// A delta, identified by what a listing shows.
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct IndexedDelta {
     #[prost(string, tag = "1")]
     pub name: String,
     #[prost(uint64, tag = "2")]
     pub size: u64,
+    /// The keys that it creates, less those that it deletes.
+    #[prost(sint64, optional, tag = "3")]
+    pub new_keys: Option<i64>,
 }
 
 #[derive(Message)]
@@ -55,14 +59,16 @@ struct Entry {
 #[derive(Debug, Default)]
 pub struct ChangedKeys {
     keys: HashSet<Vec<u8>>,
+    new_keys: i64,
     bytes: usize,
 }
 
 impl ChangedKeys {
     /// `None` once there are too many keys.
-    pub fn with(mut self, key: Vec<u8>) -> Option<Self> {
-        let bytes = key.len() + KEY_OVERHEAD;
-        if self.keys.insert(key) {
+    pub fn with(mut self, event: Event) -> Option<Self> {
+        self.new_keys += event.new_keys();
+        let bytes = event.key.len() + KEY_OVERHEAD;
+        if self.keys.insert(event.key) {
             self.bytes += bytes;
         }
         (self.bytes <= MAX_DELTA_BYTES).then_some(self)
@@ -78,11 +84,12 @@ pub struct Builder {
 }
 
 impl Builder {
-    pub fn add(&mut self, delta: IndexedDelta, changed: ChangedKeys) {
+    pub fn add(&mut self, name: String, size: u64, changed: ChangedKeys) {
         let Ok(position) = u16::try_from(self.deltas.len()) else {
             return;
         };
-        self.deltas.push(delta);
+        let new_keys = Some(changed.new_keys);
+        self.deltas.push(IndexedDelta { name, size, new_keys });
         for key in changed.keys {
             let bytes = key.len() + KEY_OVERHEAD;
             let positions = self.positions.entry(key).or_default();

@@ -131,11 +131,6 @@ impl Accidents {
         }
     }
 
-    /// The revision before which nothing is known, if the search has ended early.
-    pub fn cut_off_at(&self) -> Option<i64> {
-        self.cut_off.map(|step| step.revision)
-    }
-
     /// The accident that the user means, and a warning about the others. `None` without accidents.
     pub fn choose(&self) -> Result<Option<(Accident, Option<String>)>, Obstacle> {
         // A restore settles what came before. Running the same command again must not go on to an older accident.

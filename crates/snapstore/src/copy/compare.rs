@@ -111,13 +111,12 @@ pub(super) async fn compare(
     }
     let manifest = match prepare::check_manifest(source, snapshot, original.as_deref()) {
         // A manifest can't be replaced apart from the packed delta that contains it.
-        checked if snapshot.name.is_packed && original != copied => {
-            return checked.map(|_| Some(Difference::Content));
-        }
+        Ok(_) if snapshot.name.is_packed && original != copied => return Ok(Some(Difference::Content)),
         // The source's manifest is damaged, but the target may still have an intact one. If the content is the same,
         // the copy is good, and the rest of the chain can follow it.
         Err(error) if error.kind() == ErrorKind::Corrupt && copied.is_some() && copied != original => {
-            let is_same = prepare::check(target, existing).await? == source.digest(&snapshot.object).await?;
+            let intact = prepare::check(target, existing).await?;
+            let is_same = intact == source.digest(&snapshot.object, Some(0..intact.size)).await?;
             return if is_same { Ok(None) } else { Err(error) };
         }
         checked => checked?,

@@ -422,6 +422,7 @@ impl Transfer<'_> {
                 | ErrorKind::NotFound
                 | ErrorKind::AlreadyExists
                 | ErrorKind::PayloadRejected
+                | ErrorKind::StoreFull
         ) {
             return Err(error);
         }

@@ -1,6 +1,8 @@
 //! Applies the rules of retention to the chains of an Etcd.
 //!
-//! Each chain starts out marked for deletion, and each rule can only add to what is kept.
+//! Each chain starts out marked for deletion, and each rule can only add to what is kept. Only [`thinning`] takes something back.
+
+mod thinning;
 
 use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
@@ -8,7 +10,7 @@ use jiff::Timestamp;
 use super::{
     decision::{Action, Decision, Disposition},
     fulls::{self, Full},
-    policy::Policy,
+    policy::Rules,
     rule::Rule,
     timelines::OwnSnapshots,
 };
@@ -26,6 +28,8 @@ struct Candidate<'a> {
     timeline: usize,
     full: Disposition,
     deltas: Disposition,
+    /// Whether the full snapshot has a reason to stay other than the retention window.
+    is_pinned: bool,
 }
 
 impl Candidate<'_> {
@@ -36,7 +40,7 @@ impl Candidate<'_> {
 }
 
 pub(super) struct Planner<'p> {
-    pub(super) policy: &'p Policy,
+    pub(super) rules: &'p Rules,
     pub(super) manifests: &'p ManifestIndex,
     /// What becomes of deltas that follow no full snapshot.
     pub(super) without_base: Disposition,
@@ -61,6 +65,7 @@ impl Planner<'_> {
                 deltas: chain.base.map_or(self.without_base, |_| {
                     Disposition::delete(Rule::DeltaRetentionOver)
                 }),
+                is_pinned: false,
                 chain,
             }));
         }
@@ -101,14 +106,15 @@ impl Planner<'_> {
                 .base
                 .and_then(|base| protect(candidate.timeline, base));
             candidate.full = candidate.full.or_kept(protected);
+            candidate.is_pinned |= protected.is_some();
         }
+        let mut decisions = self.thin_out(&mut candidates);
         self.keep_key_loss_evidence(&mut candidates);
         // A full snapshot that stays for now may need evidence too.
         if self.keep_unlisted(&mut candidates, protect) {
             self.keep_key_loss_evidence(&mut candidates);
         }
 
-        let mut decisions = Vec::new();
         for candidate in &candidates {
             decisions.extend(self.decide_chain(candidate, |stored| protect(candidate.timeline, stored)));
         }
@@ -127,7 +133,7 @@ impl Planner<'_> {
     fn keep_by_policy(&self, candidates: &mut [Candidate<'_>]) {
         let mut by_age: Vec<_> = candidates
             .iter_mut()
-            .filter_map(|candidate| Some((candidate.chain.base?, &mut candidate.full)))
+            .filter_map(|candidate| Some((candidate.chain.base?, candidate)))
             .collect();
         by_age.sort_by_key(|(base, _)| base.taken_at());
         let fulls: Vec<_> = by_age
@@ -137,12 +143,11 @@ impl Planner<'_> {
                 scheduled: self.manifests.get(base).and_then(|summary| summary.scheduled),
             })
             .collect();
-        for ((_, full), disposition) in
-            by_age
-                .into_iter()
-                .zip(fulls::dispositions(&fulls, self.policy, self.now))
+        for ((_, candidate), disposition) in by_age
+            .into_iter()
+            .zip(fulls::dispositions(&fulls, self.rules, self.now))
         {
-            *full = disposition;
+            (candidate.full, candidate.is_pinned) = (disposition, disposition.is_kept());
         }
     }
 
@@ -161,7 +166,7 @@ impl Planner<'_> {
         let first_named = candidates.iter().position(names_cluster);
         let first_kept = candidates.iter().position(|candidate| candidate.full.is_kept());
         let beyond_limit = first_kept
-            .filter(|_| self.policy.limit_cuts_window())
+            .filter(|_| self.rules.policy.limit_cuts_window())
             .unwrap_or(0);
         // Going from the newest chain to the oldest, this is the earliest time of any later full snapshot.
         let mut superseded_at = None;
@@ -169,7 +174,10 @@ impl Planner<'_> {
             let last_delta = candidate.chain.deltas.iter().map(|delta| delta.taken_at()).max();
             let until = last_delta
                 .max(superseded_at)
-                .map(|end| end.checked_add(self.policy.window()).unwrap_or(Timestamp::MAX))
+                .map(|end| {
+                    end.checked_add(self.rules.window(self.now))
+                        .unwrap_or(Timestamp::MAX)
+                })
                 .filter(|until| *until > self.now);
             candidate
                 .keep_whole(until.map(|until| Disposition::keep(Rule::WithinDeltaRetention, Some(until))));

@@ -1,5 +1,10 @@
 //! Deletes the objects that the retention plan has marked for deletion.
 
+use std::{
+    collections::HashSet,
+    sync::atomic::{AtomicBool, Ordering},
+};
+
 use etcd_storage::chain::SnapshotKind;
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -17,11 +22,13 @@ use super::{
 use crate::{
     error::{Error, ErrorKind},
     name::SnapshotName,
-    store::{Object, ObjectStore},
+    store::{MAX_BATCH, Object, ObjectStore},
 };
 
 /// The most deletions that are under way at the same time.
 const MAX_CONCURRENT_DELETIONS: usize = 64;
+/// A batch counts as so many deletions, because S3 throttles by objects and not by requests.
+const WEIGHT_OF_BATCH: u32 = 32;
 
 /// How many objects were deleted.
 #[derive(Debug, Default)]
@@ -35,6 +42,18 @@ pub struct RetentionSummary {
     /// Objects that the store still protects. Not a failure.
     pub locked: u64,
     pub failed: Vec<DeletionFailure>,
+}
+
+impl RetentionSummary {
+    /// Whether no snapshot was deleted, although nothing has failed.
+    pub fn has_found_nothing(&self) -> bool {
+        !self.has_made_room() && self.failed.is_empty()
+    }
+
+    /// Whether a snapshot was deleted.
+    pub fn has_made_room(&self) -> bool {
+        self.fulls + self.deltas > 0
+    }
 }
 
 #[derive(Debug)]
@@ -63,6 +82,8 @@ pub async fn collect(
 struct Deleter<'a> {
     store: &'a dyn ObjectStore,
     permits: Semaphore,
+    /// False once a batch has deleted nothing.
+    tries_batches: AtomicBool,
 }
 
 impl Deleter<'_> {
@@ -75,10 +96,45 @@ impl Deleter<'_> {
         }
     }
 
+    /// Deletes the first of `objects`: a whole batch if the store can, or else up to `limit`. Returns a result for each of those.
+    async fn expire_first(&self, objects: &[&Object], limit: usize) -> Vec<Result<(), Error>> {
+        let batch = &objects[..objects.len().min(MAX_BATCH)];
+        let deleted = self.expire_batch(batch).await;
+        let group = batch
+            .iter()
+            .take(if deleted.is_empty() { limit } else { MAX_BATCH });
+        let expire = async |object: &Object| match deleted.contains(&object.key) {
+            true => Ok(()),
+            false => self.expire(object).await,
+        };
+        let deletions: Vec<_> = group.map(|object| expire(object)).collect();
+        join_all(deletions).await
+    }
+
+    /// Returns the keys whose deletion the store has confirmed.
+    async fn expire_batch(&self, objects: &[&Object]) -> HashSet<String> {
+        let tries_batches = || self.tries_batches.load(Ordering::Relaxed);
+        if objects.len() < 2 || !objects.iter().all(|object| is_unprotected(object)) || !tries_batches() {
+            return HashSet::new();
+        }
+        let _permit = self.permits.acquire_many(WEIGHT_OF_BATCH).await;
+        let deleted = self.store.delete_batch(objects).await.unwrap_or_else(|error| {
+            debug!(%error, "deleting objects one by one");
+            HashSet::new()
+        });
+        self.tries_batches
+            .fetch_and(!deleted.is_empty(), Ordering::Relaxed);
+        deleted
+    }
+
     /// After a failure, a later collection deletes the manifest as an orphan.
-    async fn expire_manifest(&self, manifest: &Object) {
-        if let Err(error) = self.expire(manifest).await {
-            debug!(key = manifest.key, %error, "failed to delete an object from the store");
+    async fn expire_manifests(&self, mut manifests: &[&Object]) {
+        while !manifests.is_empty() {
+            let results = self.expire_first(manifests, MAX_CONCURRENT_DELETIONS).await;
+            manifests = &manifests[results.len()..];
+            for error in results.into_iter().filter_map(Result::err) {
+                debug!(%error, "failed to delete a manifest from the store");
+            }
         }
     }
 }
@@ -86,7 +142,11 @@ impl Deleter<'_> {
 /// Whether an object may be deleted together with its neighbors. A store with versions or with a retention period may turn out
 /// to protect a delta, which is useless without the snapshots before it.
 fn may_be_grouped(decision: &Decision<'_>) -> bool {
-    is_delta(decision) && decision.object.version.is_none() && decision.object.immutable_until.is_none()
+    is_delta(decision) && is_unprotected(decision.object)
+}
+
+fn is_unprotected(object: &Object) -> bool {
+    object.version.is_none() && object.immutable_until.is_none()
 }
 
 fn is_delta(decision: &Decision<'_>) -> bool {
@@ -98,6 +158,7 @@ impl RetentionSummary {
         let deleter = &Deleter {
             store,
             permits: Semaphore::new(MAX_CONCURRENT_DELETIONS),
+            tries_batches: AtomicBool::new(true),
         };
         // Snapshots and other objects, such as the records of their timelines, keep their order.
         for run in decisions
@@ -131,34 +192,29 @@ impl RetentionSummary {
             .filter(|decision| decision.action == Action::Delete)
             .collect();
         let (mut rest, mut manifests, mut is_needed) = (due.as_slice(), Vec::new(), false);
-        // The groups begin small, so that a store which refuses deletions gets few of them.
+        // Groups of single deletions begin small, so that a store which refuses deletions gets few of them.
         let mut limit = 1;
         while !rest.is_empty() && !is_needed {
             let len = rest
                 .iter()
-                .take(limit)
+                .take(MAX_BATCH)
                 .take_while(|next| may_be_grouped(next))
                 .count();
-            let group;
-            (group, rest) = rest.split_at(len.max(1));
-            let deletions: Vec<_> = group
+            let objects: Vec<_> = rest[..len.max(1)]
                 .iter()
-                .map(|decision| deleter.expire(decision.object))
+                .map(|decision| decision.object)
                 .collect();
-            for (decision, result) in group.iter().zip(join_all(deletions).await) {
+            let results = deleter.expire_first(&objects, limit).await;
+            let group;
+            (group, rest) = rest.split_at(results.len());
+            for (decision, result) in group.iter().zip(results) {
                 is_needed |= result.is_err();
                 manifests.extend(decision.manifest.filter(|_| result.is_ok()));
                 summary.count(decision, result);
             }
             limit = (2 * limit).min(MAX_CONCURRENT_DELETIONS);
         }
-        for group in manifests.chunks(MAX_CONCURRENT_DELETIONS) {
-            let deletions: Vec<_> = group
-                .iter()
-                .map(|manifest| deleter.expire_manifest(manifest))
-                .collect();
-            join_all(deletions).await;
-        }
+        deleter.expire_manifests(&manifests).await;
         summary
     }
 

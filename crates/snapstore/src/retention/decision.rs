@@ -33,7 +33,7 @@ pub struct Decision<'a> {
 impl Decision<'_> {
     /// Whether a [`Sweep`](super::Sweep) may delete the object, or deltas of its chain.
     pub fn may_be_due(&self) -> bool {
-        self.action == Action::Delete || self.rule == Rule::DeltasUnlisted
+        self.action == Action::Delete || matches!(self.rule, Rule::DeltasUnlisted | Rule::MayBeRedundant)
     }
 }
 

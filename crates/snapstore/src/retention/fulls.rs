@@ -3,13 +3,13 @@
 //! A policy applies separately to three groups: scheduled snapshots, unscheduled ones, and those whose manifest doesn't
 //! say. So a burst of unscheduled snapshots can't shorten how far the backups reach back.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use jiff::{Timestamp, ToSpan as _, Zoned, civil::Date, tz::TimeZone};
 
 use super::{
     decision::Disposition,
-    policy::{DEFAULT_MAX_BACKUPS, KeepFulls, Policy},
+    policy::{DEFAULT_MAX_BACKUPS, KeepFulls, Rules, day_of},
     rule::Rule,
 };
 
@@ -28,14 +28,35 @@ pub(super) struct Full {
 }
 
 /// Returns a disposition for each of `fulls`, which must be sorted by time, the oldest first.
-pub(super) fn dispositions(fulls: &[Full], policy: &Policy, now: Timestamp) -> Vec<Disposition> {
-    match policy.fulls {
+pub(super) fn dispositions(fulls: &[Full], rules: &Rules, now: Timestamp) -> Vec<Disposition> {
+    let policy = rules.policy;
+    let mut dispositions = match policy.fulls {
         KeepFulls::LimitBased => limit_based(
             fulls,
             policy.max_backups.unwrap_or(DEFAULT_MAX_BACKUPS).max(1) as usize,
         ),
         KeepFulls::Exponential => exponential(fulls, now),
         KeepFulls::All => vec![Disposition::keep(Rule::RetentionOff, None); fulls.len()],
+    };
+    if let Some(reach) = rules.daily_reach(now) {
+        keep_dailies(fulls, reach, now, &mut dispositions);
+    }
+    dispositions
+}
+
+/// Keeps the first scheduled snapshot of each day, or the first of another group on a day without any.
+fn keep_dailies(fulls: &[Full], reach: Duration, now: Timestamp, dispositions: &mut [Disposition]) {
+    let mut by_day = BTreeMap::new();
+    for index in [Some(true), None, Some(false)]
+        .into_iter()
+        .flat_map(|cause| indices(fulls, cause))
+    {
+        by_day.entry(day_of(fulls[index].taken_at)).or_insert(index);
+    }
+    for index in by_day.into_values() {
+        let until = fulls[index].taken_at.checked_add(reach).unwrap_or(Timestamp::MAX);
+        let kept = (until > now).then_some(Disposition::keep(Rule::Daily, Some(until)));
+        dispositions[index] = dispositions[index].or_kept(kept);
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 
 /// Why an object is kept or deleted. The `Display` text explains each rule.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Rule {
     NewestChain,
@@ -20,6 +20,7 @@ pub enum Rule {
     LastOfHour,
     LastOfDay,
     LastOfWeek,
+    Daily,
     WithinLimit,
     ReachesFurthest,
     ExplainsFewerKeys,
@@ -27,6 +28,8 @@ pub enum Rule {
     NeededByLater,
     /// Only in the plan of an excerpt.
     DeltasUnlisted,
+    /// Only in the plan of an excerpt.
+    MayBeRedundant,
     AfterUnknownFull,
     IndexesDeltas,
     UploadInProgress,
@@ -36,6 +39,7 @@ pub enum Rule {
     NewerInSameWeek,
     OlderThanFiveWeeks,
     OverLimit,
+    Redundant,
     DeltaRetentionOver,
     NoFullBefore,
     Unusable,
@@ -68,11 +72,15 @@ impl fmt::Display for Rule {
             Self::LastOfHour => "last full snapshot of its hour, today",
             Self::LastOfDay => "last full snapshot of its day, in the last 7 days",
             Self::LastOfWeek => "last full snapshot of its week, in the last 5 weeks",
+            Self::Daily => "one full snapshot of each day stays for 30 days",
             Self::WithinLimit => "within the number of full snapshots to keep",
             Self::WithinDeltaRetention => "needed to restore any time within the retention window",
             Self::NeededByLater => "needed by a later delta that is kept",
             Self::DeltasUnlisted => {
                 "kept for now: the delta snapshots that may depend on it haven't been listed yet"
+            }
+            Self::MayBeRedundant => {
+                "kept for now: the delta snapshots that may replace it haven't been listed yet"
             }
             Self::AfterUnknownFull => {
                 "may depend on a full snapshot whose compression format this version doesn't know"
@@ -86,6 +94,7 @@ impl fmt::Display for Rule {
             Self::NewerInSameWeek => "there is a newer full snapshot of the same week",
             Self::OlderThanFiveWeeks => "full snapshot older than 5 weeks",
             Self::OverLimit => "beyond the number of full snapshots to keep",
+            Self::Redundant => "an earlier full snapshot and few deltas lead to the same state",
             Self::DeltaRetentionOver => "delta of an older full snapshot, outside the retention window",
             Self::NoFullBefore => "delta without a full snapshot before it",
             Self::Unusable => "empty or marked as excluded from restores, and newer backups exist",

@@ -12,6 +12,8 @@
 //! A listing of them all exceeds its limit, and so does one of half as many. The next one fits, and the chains are
 //! deleted in batches of that size.
 
+use std::collections::HashSet;
+
 use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
 
@@ -25,11 +27,16 @@ use crate::{
     timeline::Point,
 };
 
+/// The first and the last revision of some chains.
+type Period = (i64, i64);
+
 /// One run of retention.
 #[derive(Debug)]
 pub struct Sweep<'a> {
     store: &'a SnapshotStore,
     rules: &'a Rules,
+    /// The keys of full snapshots that an earlier sweep has found to be worth keeping.
+    examined: HashSet<&'a str>,
     /// The most objects of old chains in a batch, unless a single chain has more.
     pub(crate) batch: usize,
 }
@@ -39,8 +46,15 @@ impl<'a> Sweep<'a> {
         Self {
             store,
             rules,
+            examined: HashSet::new(),
             batch: 50_000,
         }
+    }
+
+    /// Doesn't ask again whether the full snapshots with these keys are redundant. The answer takes a listing of their chains.
+    #[must_use]
+    pub fn with_examined(self, examined: HashSet<&'a str>) -> Self {
+        Self { examined, ..self }
     }
 
     /// Deletes what is due through `objects`. `newest` is a fresh [excerpt](SnapshotStore::list_newest) of the store. See
@@ -57,17 +71,17 @@ impl<'a> Sweep<'a> {
             let listing = newest.with_all_fulls();
             manifests.refresh(self.store, &listing).await?;
             let now = Timestamp::now();
-            let decisions = plan(&listing, manifests, self.rules, &is_verified, now);
-            (
-                collect(objects, &decisions, now).await,
-                unlisted_chains(&decisions),
-            )
+            let mut decisions = plan(&listing, manifests, self.rules, &is_verified, now);
+            let due = self.unlisted_chains(&decisions);
+            postpone_thinning(&mut decisions, &due);
+            (collect(objects, &decisions, now).await, due)
         };
         let mut chains = due.len();
         while !due.is_empty() && summary.failed.is_empty() {
             chains = chains.min(due.len());
+            let points = |&(from, to): &Period| (Point::Revision(from), Point::Revision(to));
             let mut extent = Extent {
-                periods: due[..chains].to_vec(),
+                periods: due[..chains].iter().map(points).collect(),
                 is_routine: true,
                 ..Extent::default()
             };
@@ -82,26 +96,46 @@ impl<'a> Sweep<'a> {
                 listed => listed?.with_all_fulls(),
             };
             manifests.refresh(self.store, &listing).await?;
-            let decisions = plan(&listing, manifests, self.rules, &is_verified, Timestamp::now());
-            summary.delete_due(objects, &decisions).await;
+            let mut decisions = plan(&listing, manifests, self.rules, &is_verified, Timestamp::now());
             due.drain(..chains);
+            postpone_thinning(&mut decisions, &due);
+            summary.delete_due(objects, &decisions).await;
         }
         Ok(summary)
     }
+
+    /// The periods of the chains that have to be listed before their snapshots can be deleted.
+    fn unlisted_chains(&self, decisions: &[Decision<'_>]) -> Vec<Period> {
+        let fulls: Vec<_> = decisions
+            .iter()
+            .filter(|decision| !matches!(decision.rule, Rule::Unusable | Rule::Redundant))
+            .filter_map(|decision| Some((decision.name?, decision)))
+            .filter(|(name, _)| name.kind == SnapshotKind::Full)
+            .collect();
+        let revision = |at: usize| fulls[at].0.last_revision;
+        let period = |at: usize| {
+            let decision = fulls[at].1;
+            let from = match decision.rule {
+                Rule::DeltasUnlisted => revision(at),
+                Rule::MayBeRedundant if !self.examined.contains(decision.object.key.as_str()) => {
+                    revision(at.saturating_sub(1))
+                }
+                _ => return None,
+            };
+            let to = revision(at).max(revision(at + 1) - 1);
+            Some((from, to))
+        };
+        (0..fulls.len().saturating_sub(1)).filter_map(period).collect()
+    }
 }
 
-/// The periods of the chains that are only kept because their deltas aren't listed.
-fn unlisted_chains(decisions: &[Decision<'_>]) -> Vec<(Point, Point)> {
-    let fulls: Vec<_> = decisions
-        .iter()
-        .filter(|decision| decision.rule != Rule::Unusable)
-        .filter_map(|decision| Some((decision.name?, decision.rule)))
-        .filter(|(name, _)| name.kind == SnapshotKind::Full)
-        .collect();
-    let unlisted = fulls.windows(2).filter(|pair| pair[0].1 == Rule::DeltasUnlisted);
-    let periods = unlisted.map(|pair| {
-        let (from, next) = (pair[0].0.last_revision, pair[1].0.last_revision);
-        (Point::Revision(from), Point::Revision(from.max(next - 1)))
+/// Whether a full snapshot is redundant depends on which earlier ones stay. So none is deleted while an earlier chain is still `due`.
+fn postpone_thinning(decisions: &mut Vec<Decision<'_>>, due: &[Period]) {
+    let decided_until = due.first().map_or(i64::MAX, |(from, _)| *from);
+    decisions.retain(|decision| {
+        decision.rule != Rule::Redundant
+            || decision
+                .name
+                .is_some_and(|name| name.last_revision <= decided_until)
     });
-    periods.collect()
 }

@@ -8,6 +8,8 @@ use crate::{
     xml_document::{self, Tags},
 };
 
+const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+
 /// A document that is recognized by its root element.
 pub(super) trait Document: for<'de> Deserialize<'de> {
     const ROOT: &'static str;
@@ -28,6 +30,7 @@ roots! {
     Versioning = "VersioningConfiguration",
     ObjectLock = "ObjectLockConfiguration",
     Tags = "Tagging",
+    DeleteResult = "DeleteResult",
     CreatedUpload = "InitiateMultipartUploadResult",
 }
 
@@ -165,9 +168,60 @@ pub(super) struct Part {
 impl<'a> CompleteUpload<'a> {
     pub(super) fn document(parts: &'a [Part], action: &str) -> Result<String> {
         let request = Self {
-            namespace: "http://s3.amazonaws.com/doc/2006-03-01/",
+            namespace: NAMESPACE,
             parts,
         };
-        quick_xml::se::to_string(&request).map_err(|e| Error::new(ErrorKind::Other, action, e.to_string()))
+        write(&request, action)
+    }
+}
+
+/// The request of `DeleteObjects`.
+#[derive(Debug, Serialize)]
+pub(super) struct Delete {
+    #[serde(rename = "@xmlns")]
+    namespace: &'static str,
+    #[serde(rename = "Object")]
+    objects: Vec<Named>,
+}
+
+impl Delete {
+    pub(super) fn document<'a>(keys: impl Iterator<Item = &'a str>, action: &str) -> Result<String> {
+        let request = Self {
+            namespace: NAMESPACE,
+            objects: keys.map(|key| Named { key: key.to_owned() }).collect(),
+        };
+        write(&request, action)
+    }
+}
+
+/// Response to `DeleteObjects`. The objects that stay have an element `Error` instead.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct DeleteResult {
+    pub deleted: Vec<Named>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Named {
+    pub key: String,
+}
+
+fn write(request: &impl Serialize, action: &str) -> Result<String> {
+    quick_xml::se::to_string(request).map_err(|e| Error::new(ErrorKind::Other, action, e.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// AWS sorts both kinds of elements together, by their keys.
+    #[test]
+    fn versions_and_delete_markers_may_alternate() {
+        let page = "<ListVersionsResult><Version><Key>a</Key><Size>1</Size></Version>\
+                    <DeleteMarker><Key>b</Key></DeleteMarker><Version><Key>b</Key><Size>1</Size></Version>\
+                    <DeleteMarker><Key>c</Key></DeleteMarker></ListVersionsResult>";
+        let page: ListVersions = parse(page.as_bytes(), "list").unwrap();
+        assert_eq!((page.versions.len(), page.delete_markers.len()), (2, 2));
     }
 }

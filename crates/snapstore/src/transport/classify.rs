@@ -17,7 +17,8 @@ pub(super) fn classify(status: StatusCode, code: &str) -> ErrorKind {
         // With a code, a conflict is about something else, like a disabled key or an archived object.
         409 if code.is_empty() => ErrorKind::AlreadyExists,
         412 => ErrorKind::AlreadyExists,
-        411 | 413 | 415 | 422 | 507 => ErrorKind::PayloadRejected,
+        411 | 413 | 415 | 422 => ErrorKind::PayloadRejected,
+        507 => ErrorKind::StoreFull,
         // Swift's rate limiter answers 498.
         429 | 498 => ErrorKind::Throttled,
         300..=399 => ErrorKind::InvalidConfig,
@@ -93,11 +94,17 @@ const CODES: &[(ErrorKind, &[&str])] = &[
         ErrorKind::PayloadRejected,
         &[
             "EntityTooLarge",
-            "XMinioStorageFull",
-            "QuotaExceeded",
             "RequestBodyTooLarge",
             "BlockCountExceedsLimit",
             "BlockListTooLong",
+        ],
+    ),
+    (
+        ErrorKind::StoreFull,
+        &[
+            "XMinioStorageFull",
+            "XMinioAdminBucketQuotaExceeded",
+            "QuotaExceeded",
         ],
     ),
     (
@@ -231,7 +238,7 @@ mod tests {
             507,
             "XMinioStorageFull",
             "Storage backend has reached its minimum",
-            ErrorKind::PayloadRejected,
+            ErrorKind::StoreFull,
         ),
         (
             400,

@@ -66,6 +66,10 @@ impl ErrorDocument {
             let message = first(&["/error/message", "/error_description"]);
             return Self::new(code, message).sanitized();
         }
+        // Swift has no codes, and its status for a quota is the one that a proxy has for a large upload.
+        if body == b"Upload exceeds quota." {
+            return Self::new("QuotaExceeded", "");
+        }
         let code = headers
             .get("x-ms-error-code")
             .and_then(|value| value.to_str().ok());

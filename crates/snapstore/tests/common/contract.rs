@@ -137,6 +137,34 @@ pub(crate) async fn deletes(store: &SnapshotStore) {
     assert_eq!(error.kind(), ErrorKind::NotFound, "{error}");
 }
 
+/// A store needn't delete in batches, but S3 does.
+pub(crate) async fn confirms_only_what_a_batch_has_deleted(store: &SnapshotStore) {
+    let mut stored = Vec::new();
+    for revision in 2..6 {
+        stored.push(
+            put(store, &delta(revision, revision, 0), content(100))
+                .await
+                .object,
+        );
+    }
+    store.delete(&stored[0]).await.unwrap();
+    let batch: Vec<_> = stored[..3].iter().collect();
+    let confirmed = store.objects().delete_batch(&batch).await.unwrap();
+    assert_eq!(
+        confirmed.len(),
+        if store.location().starts_with("s3:") { 3 } else { 0 }
+    );
+    let listed = store.list().await.unwrap().snapshots;
+    let left = stored[1..]
+        .iter()
+        .map(|object| &object.key)
+        .filter(|key| !confirmed.contains(*key));
+    assert!(
+        left.eq(listed.iter().map(|stored| &stored.object.key)),
+        "{listed:?}"
+    );
+}
+
 pub(crate) async fn reads_ranges(store: &SnapshotStore) {
     let stored = put(store, &full(7, 0), content(5000)).await;
     for range in [0..1, 10..4000, 4999..5000, 7..7] {

@@ -25,7 +25,7 @@ macro_rules! contract {
     // `$race` is the test of what the store promises for simultaneous uploads.
     (@existing_container $attributes:tt $open:expr; $race:ident) => {
         contract!(@tests $attributes $open; store =>
-            lists_and_reads_what_was_put, keeps_large_content, never_overwrites, deletes, reads_ranges,
+            lists_and_reads_what_was_put, keeps_large_content, never_overwrites, deletes, confirms_only_what_a_batch_has_deleted, reads_ranges,
             failed_uploads_leave_nothing);
         contract!(@tests $attributes $open; config =>
             lists_its_own_prefix_only, ignores_slashes_around_the_prefix,

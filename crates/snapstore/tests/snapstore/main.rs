@@ -7,6 +7,7 @@
 mod common;
 
 mod copy;
+mod deletions;
 mod fallbacks;
 mod listings;
 mod local;

@@ -142,7 +142,7 @@ spec:
                         day as 24h)
                       rule: self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')
                   deltaSnapshotRetentionPeriod:
-                    description: "How far back any second can be restored. The delta snapshots of this time are kept, with the full snapshots that they need. Default: 24h, but no further than `maxBackupsLimitBasedGC` reaches, if that is set."
+                    description: "How far back any second can be restored. The delta snapshots of this time are kept, with the full snapshots that they need. Default: 7 days, but no further than `maxBackupsLimitBasedGC` reaches, if that is set. Only the default drops redundant full snapshots, and gives way when the store is full."
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -336,7 +336,7 @@ spec:
                           rule: self.matches('^(0|([0-9]+([.][0-9]+)?(ns|us|µs|μs|ms|s|m|h))+)$')
                     type: object
                   maxBackupsLimitBasedGC:
-                    description: "How many scheduled full snapshots `LimitBased` keeps. Other full snapshots are counted separately, and never replace these. Default: 7."
+                    description: "How many scheduled full snapshots `LimitBased` keeps. Other full snapshots are counted separately, and never replace these. Default: 7, and one of each day for 30 days unless `deltaSnapshotRetentionPeriod` is set."
                     format: int32
                     minimum: 0.0
                     type: integer
@@ -668,7 +668,7 @@ spec:
                         anyOf:
                         - {}
                         - {}
-                        description: "Compacts when the delta snapshots since the last full one have this size. Default: the operator's, 512Mi."
+                        description: "Compacts when the delta snapshots since the last full one have this size. Default: the operator's, which is twice the size of the database, and at least 512Mi."
                         maxLength: 32
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:

@@ -27,6 +27,8 @@ use super::{
 /// A newcomer has stored or given way by then.
 const NEWCOMER_TIME: Duration = Duration::from_secs(12);
 
+const CLOCK: &str = "clock";
+
 type Events = fn(&mut Life) -> Result<()>;
 
 /// The name, the number of production's members, and what happens.
@@ -35,7 +37,7 @@ const LIVES: [(&str, usize, Events); 6] = [
     ("drill", 1, Life::drill),
     ("one of three wiped", 3, Life::wipe_one_of_three),
     ("only member wiped", 1, Life::wipe_only_member),
-    ("clock", 1, Life::correct_clock),
+    (CLOCK, 1, Life::correct_clock),
     ("stall", 1, Life::stall),
 ];
 
@@ -43,6 +45,10 @@ pub(super) fn run_seed(seed: u64) -> Result<String> {
     let (minor, mut rng) = (minor_of(seed), StdRng::seed_from_u64(seed));
     let lives = LIVES.map(|(name, size, events)| {
         let mut life = Life::new(minor, size, StdRng::from_rng(&mut rng))?;
+        if name == CLOCK {
+            // Only such snapshots can be given other times.
+            life.production.compression = "none";
+        }
         let judged = life
             .begin()
             .and_then(|()| events(&mut life))

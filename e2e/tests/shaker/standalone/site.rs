@@ -46,6 +46,7 @@ pub(super) struct Site {
     pub(super) stewards: Vec<LoneSteward>,
     pub(super) cluster: StockCluster,
     pub(super) history: History,
+    pub(super) compression: &'static str,
 }
 
 impl Site {
@@ -53,6 +54,7 @@ impl Site {
         Self {
             stewards: Vec::new(),
             cluster,
+            compression: "zstd",
             history: History {
                 name,
                 ..History::default()
@@ -89,11 +91,16 @@ impl Site {
         self.history.states.insert(revision, state);
     }
 
-    /// Starts a steward beside each member. [`shift`](super::clock::shift) needs snapshots without compression.
+    /// Starts a steward beside each member.
     pub(super) fn start_stewards(&mut self) -> Result<()> {
         self.stewards.clear();
         for address in &self.cluster.addresses {
-            let flags = ["--endpoints", &address.client_url(), "--compression=none"];
+            let flags = [
+                "--endpoints",
+                &address.client_url(),
+                "--compression",
+                self.compression,
+            ];
             let mut steward = self.cluster.start_steward(&flags)?;
             steward.wait_until_started()?;
             self.stewards.push(steward);

@@ -91,6 +91,21 @@ async fn signed_and_encrypted_deltas_are_restored_printed_and_skipped_by_a_log()
         String::from_utf8_lossy(&before.stdout).contains("/app-3/") && before == after,
         "{after:?}"
     );
+    let listed = run_steward(&[
+        "list",
+        "-o=json",
+        "--store-provider=Local",
+        &container,
+        &decrypting,
+        &verifying,
+    ])?;
+    let listed: Value = serde_json::from_slice(&listed.stdout)?;
+    let mut snapshots = listed["snapshots"].as_array().context("no snapshots")?.iter();
+    ensure!(
+        snapshots
+            .all(|snapshot| snapshot["encryptionKey"]["name"] == "k1" && snapshot["timeline"].is_string()),
+        "{listed}"
+    );
     Ok(())
 }
 

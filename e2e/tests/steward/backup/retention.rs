@@ -167,7 +167,7 @@ async fn a_taken_port_is_a_failure() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// All that a restore to a time of the last day needs is kept by default, whatever the number of snapshots.
+/// All that a restore to a time of the last week needs is kept by default, whatever the number of snapshots.
 #[tokio::test]
 async fn deltas_stay_for_their_time() -> anyhow::Result<()> {
     let rig = Rig::start(Setup {

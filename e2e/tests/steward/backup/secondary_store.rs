@@ -1,10 +1,14 @@
 //! The secondary store, which gets a copy of the backups.
 
-use std::{fs, time::Duration};
+use std::{fs, os::unix::fs::symlink, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use serde_json::json;
-use testkit::rig::{Rig, Setup, restore_and_dump, revisions, snapshots_in};
+use testkit::{
+    chain::age,
+    rig::{Rig, Setup, restore_and_dump, revisions, snapshots_in},
+    small_volume::SmallVolume,
+};
 use tokio::time::sleep;
 
 /// Retention keeps the first full snapshot, which no scheduled one replaces, and the newest chain.
@@ -141,5 +145,56 @@ async fn the_secondary_store_is_kept_in_sync() -> anyhow::Result<()> {
     })
     .await?;
     ensure!(restore_and_dump(&rig.secondary_store())? == restore_and_dump(&rig.store())?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_full_second_store_gives_up_old_days_that_the_first_one_keeps() -> anyhow::Result<()> {
+    let mut rig = Rig::new(Setup {
+        backup: json!({
+            "fullSnapshotSchedule": "0 0 1 1 *", "deltaSnapshotPeriod": "1s", "garbageCollectionPeriod": "1s",
+            "secondary": {"syncPeriod": "1s"},
+        }),
+        ..Setup::single()
+    })?;
+    let volume = SmallVolume::mount(16 << 20);
+    symlink(volume.path(), rig.secondary_store())?;
+    rig.start_all()?;
+    rig.wait_until_reported(1).await?;
+    let (mut client, mut value) = (rig.client().await?, vec![0; 1 << 20]);
+    for _ in 0..8 {
+        rand::fill(&mut value[..]);
+        client.put("/large", value.clone(), None).await?;
+    }
+    client.delete("/large", None).await?;
+    let old = put_and_sync(&rig).await?;
+    sleep(Duration::from_secs(2)).await;
+    let revision = rig.put("/compacted/", 1).await?;
+    client
+        .compact(
+            revision,
+            Some(etcd_client::CompactionOptions::new().with_physical()),
+        )
+        .await?;
+    client.defragment().await?;
+    rig.take_full_snapshot().await?;
+    put_and_sync(&rig).await?;
+
+    rig.members[0].kill_steward();
+    for store in [rig.store(), rig.secondary_store()] {
+        age(&store, Duration::from_hours(72))?;
+    }
+    SmallVolume::fill(&volume.path().join("filler"));
+    rig.members[0].start_steward()?;
+    rig.wait_until_ready().await?;
+    put_and_sync(&rig).await?;
+    sleep(Duration::from_secs(3)).await;
+    let (first, second) = (rig.snapshots()?, snapshots_in(&rig.secondary_store())?);
+    let mut deltas = old.iter().filter(|name| name.starts_with("Incr-"));
+    ensure!(
+        deltas.all(|name| first.contains(name) && !second.contains(name)),
+        "{first:?}, {second:?}"
+    );
+    ensure!(rig.members[0].steward_log().contains("BackupsShortened"));
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::{fs, os::unix::fs::symlink, path::Path, thread::sleep, time::Duration};
 use anyhow::{Result, ensure};
 use etcd_storage::schema::MinorVersion;
 use testkit::{
+    chain::age,
     small_volume::SmallVolume,
     standalone::{StockCluster, wait_for},
 };
@@ -118,4 +119,56 @@ fn prune_needs_no_uid_for_a_steward_that_runs_alone() -> Result<()> {
     let report = cluster.run(&[&["prune"][..], &KEEP_LITTLE].concat())?;
     ensure!(!report.contains("and 0 delta"), "{report}");
     assert_reserve_is_free(volume.path())
+}
+
+fn names(cluster: &StockCluster) -> Result<Vec<String>> {
+    Ok(cluster
+        .snapshots()?
+        .iter()
+        .map(|snapshot| snapshot["name"].to_string())
+        .collect())
+}
+
+#[test]
+fn a_full_store_gives_up_old_days_of_the_default_window_and_not_of_a_named_one() -> Result<()> {
+    let (mut cluster, _volume) = with_an_old_chain()?;
+    age(&cluster.path("store"), Duration::from_hours(72))?;
+    let (before, written) = (names(&cluster)?, cluster.etcd().put("/new", b"1", 0));
+    let steward = cluster.start_steward(&["--delta-snapshot-retention-period=168h"])?;
+    steward.wait_until(super::VERIFIED)?;
+    sleep(Duration::from_secs(8));
+    ensure!(names(&cluster)? == before, "{}", steward.log());
+    drop(steward);
+
+    let steward = cluster.start_steward(&[])?;
+    cluster.wait_until_stored(written)?;
+    wait_for(|| {
+        ensure!(steward.log().contains("BackupsShortened"), "{}", steward.log());
+        Ok(())
+    })?;
+    ensure!(cluster.restored(&[])?.contains_key("/new"));
+    Ok(())
+}
+
+#[test]
+fn another_full_disk_costs_no_backups() -> Result<()> {
+    let (mut cluster, volume) = with_an_old_chain()?;
+    fs::remove_file(volume.path().join("filler"))?;
+    age(&cluster.path("store"), Duration::from_hours(72))?;
+    let (before, scratch) = (names(&cluster)?, SmallVolume::mount(16 << 20));
+    SmallVolume::fill(&scratch.path().join("filler"));
+    // A gap calls for a full snapshot.
+    write(&mut cluster, 1);
+    let compacted = write(&mut cluster, 2);
+    cluster.etcd().compact(compacted);
+    let steward = cluster.start_steward(&[&format!("--temp-dir={}", scratch.path().display())])?;
+    steward.wait_until(FULL_FAILING)?;
+    sleep(Duration::from_secs(8));
+    let after = names(&cluster)?;
+    ensure!(
+        before.iter().all(|name| after.contains(name)),
+        "{}",
+        steward.log()
+    );
+    Ok(())
 }

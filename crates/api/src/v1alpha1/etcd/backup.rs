@@ -70,7 +70,7 @@ pub struct BackupSpec {
     /// weeks before those, in UTC.
     pub garbage_collection_policy: Option<GarbageCollectionPolicy>,
     /// How many scheduled full snapshots `LimitBased` keeps. Other full snapshots are counted separately, and never
-    /// replace these. Default: 7.
+    /// replace these. Default: 7, and one of each day for 30 days unless `deltaSnapshotRetentionPeriod` is set.
     #[serde(rename = "maxBackupsLimitBasedGC")]
     #[schemars(range(min = 0))]
     pub max_backups_limit_based_gc: Option<i32>,
@@ -84,7 +84,8 @@ pub struct BackupSpec {
     #[serde(default)]
     pub delta_snapshot_memory_limit: Option<Quantity>,
     /// How far back any second can be restored. The delta snapshots of this time are kept, with the full snapshots that they
-    /// need. Default: 24h, but no further than `maxBackupsLimitBasedGC` reaches, if that is set.
+    /// need. Default: 7 days, but no further than `maxBackupsLimitBasedGC` reaches, if that is set. Only the default drops
+    /// redundant full snapshots, and gives way when the store is full.
     pub delta_snapshot_retention_period: Option<GoDuration>,
     /// How snapshots are compressed.
     pub compression: Option<CompressionSpec>,
@@ -226,7 +227,8 @@ pub struct SnapshotCompactionSpec {
     /// Default: the operator's, 3000000.
     #[schemars(range(min = 1))]
     pub trigger_full_snapshot_threshold: Option<i64>,
-    /// Compacts when the delta snapshots since the last full one have this size. Default: the operator's, 512Mi.
+    /// Compacts when the delta snapshots since the last full one have this size. Default: the operator's, which is twice
+    /// the size of the database, and at least 512Mi.
     #[schemars(schema_with = "quantity")]
     #[serde(default)]
     pub delta_size_threshold: Option<Quantity>,

@@ -1,12 +1,15 @@
 //! Finds the deltas that another steward adds to this timeline, for stewards that take [turns](crate::continuous::turns).
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, time::Duration};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use snapstore::{SnapshotKind, SnapshotName};
 use tracing::debug;
 
 use crate::continuous::{context::BackupContext, fence::Fence, handle::BackupError};
+
+/// An owner that has stored many deltas without a pause looks for a rival only before one of so many.
+const DELTAS_PER_LOOK: usize = 16;
 
 /// Fails with `Overtaken` if another steward is ahead of this owner. A store that can't be listed stops no delta: two owners
 /// cost only requests, and none would lose writes.
@@ -18,6 +21,17 @@ pub(in crate::continuous) async fn check_none_is_ahead(
     let Some(own) = state.chain.newest() else {
         return Ok(());
     };
+    let is_own = |name: &SnapshotName| name.created_on >= state.owned_since;
+    let stored = state
+        .chain
+        .deltas
+        .iter()
+        .filter(|delta| is_own(&delta.name))
+        .count();
+    let pause = Timestamp::now().duration_since(own.name.created_on);
+    if !is_look_due(stored, pause, context.settings.assumed_delta_period()) {
+        return Ok(());
+    }
     let ahead = async { newest_ahead_of(context, &own.name, state.owned_since, fence.check().await?).await };
     match ahead.await {
         Ok(Some(rival)) => return Err(BackupError::Overtaken(rival.to_string())),
@@ -25,6 +39,12 @@ pub(in crate::continuous) async fn check_none_is_ahead(
         Err(error) => debug!(%error, "it isn't known whether another steward stores deltas"),
     }
     Ok(())
+}
+
+/// A listing costs as much as an upload, so it is made only when a rival is likely: while the owner is new, and after a pause in
+/// which another steward may have taken over. `stored` counts the owner's deltas in the newest chain.
+fn is_look_due(stored: usize, pause: SignedDuration, period: Duration) -> bool {
+    stored.is_power_of_two() || stored.is_multiple_of(DELTAS_PER_LOOK) || pause.unsigned_abs() >= 2 * period
 }
 
 /// The last delta of this timeline that is ahead of `known`, if the cluster is at revision `current`. Only deltas that were
@@ -68,6 +88,17 @@ fn is_ahead(name: &SnapshotName, of: &SnapshotName) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_steady_owner_seldom_looks_for_a_rival_and_one_that_has_paused_always_does() {
+        let looks = |pause| {
+            let is_due = |stored: &usize| {
+                is_look_due(*stored, SignedDuration::from_secs(pause), Duration::from_secs(20))
+            };
+            (0..180).filter(is_due).count()
+        };
+        assert_eq!([20, 40].map(looks), [16, 180]);
+    }
 
     #[test]
     fn of_two_rivals_exactly_one_is_ahead() {

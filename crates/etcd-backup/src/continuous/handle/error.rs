@@ -97,10 +97,13 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// Whether the store or the scratch space, which may be on the store's disk, is full.
+    /// Whether a snapshot is too large for the store or for the scratch space.
     pub fn lacks_room(&self) -> bool {
         match self {
-            Self::Store { source, .. } => source.kind() == snapstore::ErrorKind::PayloadRejected,
+            Self::Store { source, .. } => matches!(
+                source.kind(),
+                snapstore::ErrorKind::PayloadRejected | snapstore::ErrorKind::StoreFull
+            ),
             Self::ScratchFull(_) => true,
             _ => false,
         }

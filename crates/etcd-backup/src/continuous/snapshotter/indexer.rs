@@ -1,13 +1,13 @@
 //! Stores an [index](etcd_storage::delta::index) of the deltas that this backup owner has stored.
 //!
 //! Nothing depends on an index, so it isn't read back, and a failed upload isn't repeated. The deltas since the last index stay
-//! without one if the owner changes.
+//! without one if the owner or the encryption keys change. So the manifest of an index names the timeline and the key of all its deltas.
 
 use std::{io, mem, sync::Arc};
 
 use etcd_storage::{
     compression::{Compression, Encoder},
-    delta::index::{Builder, ChangedKeys, IndexedDelta},
+    delta::index::{Builder, ChangedKeys},
 };
 use jiff::SignedDuration;
 use process_basics::error_chain;
@@ -27,12 +27,16 @@ pub(super) struct Indexer {
     builder: Builder,
     /// The first and the last delta in `builder`.
     ends: Option<(SnapshotName, SnapshotName)>,
+    /// The encryption keys at the last call.
+    recipients: Option<Vec<String>>,
 }
 
 impl Indexer {
     pub(super) fn add(&mut self, context: &BackupContext, delta: &StoredSnapshot, keys: ChangedKeys) {
-        let (name, size) = (delta.name.to_string(), delta.object.size);
-        self.builder.add(IndexedDelta { name, size }, keys);
+        if self.reset_for_new_keys(context) {
+            return;
+        }
+        self.builder.add(delta.name.to_string(), delta.object.size, keys);
         let first = self
             .ends
             .take()
@@ -44,8 +48,20 @@ impl Indexer {
         }
     }
 
+    /// Returns whether the encryption keys have changed.
+    fn reset_for_new_keys(&mut self, context: &BackupContext) -> bool {
+        let present = context.store.encryption().recipients().unwrap_or_default();
+        let have_changed = self.recipients.as_ref().is_some_and(|before| *before != present);
+        if have_changed {
+            *self = Self::default();
+        }
+        self.recipients = Some(present);
+        have_changed
+    }
+
     /// Stores the index in the background, unless it is too small yet, and begins the next one.
     pub(super) fn close(&mut self, context: &BackupContext) {
+        self.reset_for_new_keys(context);
         let is_worthwhile = self.builder.deltas() >= MIN_DELTAS || self.builder.is_full();
         let Some((first, last)) = self.ends.take_if(|_| is_worthwhile) else {
             return;

@@ -98,7 +98,7 @@ impl NextDelta {
                     .insert(Encoder::with_format(self.format, compressing))
             };
             encoder.push(&event)?;
-            self.keys = self.keys.take().and_then(|keys| keys.with(event.key));
+            self.keys = self.keys.take().and_then(|keys| keys.with(event));
         }
         self.last = revision;
         Ok(())

@@ -151,9 +151,10 @@ impl Reader<'_> {
                 Err(error) => return Err(error),
             }
         }
+        let searched = search.horizon().map_or(Searched::All, Searched::Since);
         let accidents = search.finish();
         let (accident, others) = accidents.choose()?.ok_or_else(|| KeyRestoreError::NoDeletion {
-            searched: accidents.cut_off_at().map_or(Searched::All, Searched::BackToGap),
+            searched,
             near_names: self.selector.near_names(),
         })?;
         let Accident {

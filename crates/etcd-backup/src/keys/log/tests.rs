@@ -6,7 +6,7 @@ use etcd_storage::{
     compression::{self, Compression},
     delta::{
         Encoder, Event, Format,
-        index::{Builder, ChangedKeys, IndexedDelta},
+        index::{Builder, ChangedKeys},
     },
     keys::Selection,
 };
@@ -56,18 +56,12 @@ async fn store_history(store: &SnapshotStore, index_store: &SnapshotStore, histo
                     ..Event::default()
                 };
                 encoder.push(&event).unwrap();
-                changed = changed.with(event.key).unwrap();
+                changed = changed.with(event).unwrap();
             }
             let content = encoder.finish().unwrap().0.finish().unwrap();
             let name = SnapshotName::packed_delta(revision, revision, time(revision));
             let size = store.put(&name, body(content)).await.unwrap().object.size;
-            builder.add(
-                IndexedDelta {
-                    name: name.to_string(),
-                    size,
-                },
-                changed,
-            );
+            builder.add(name.to_string(), size, changed);
         }
         let (first, last) = (indexed[0].0, indexed[indexed.len() - 1].0);
         let content = builder.write(compressor()).unwrap().finish().unwrap();

@@ -197,7 +197,7 @@ impl Copies {
                 ..Policy::default()
             },
             cluster: Some(self.cluster.id()),
-            is_second_store: false,
+            ..retention::Rules::default()
         };
         let mut verdicts = Vec::new();
         if !self.loss.good.is_empty() {

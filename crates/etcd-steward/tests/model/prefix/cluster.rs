@@ -46,11 +46,7 @@ impl View {
         let (store, mut manifests) = (folder.open(keyring), ManifestIndex::default());
         let listing = store.list().await?;
         // A steward remembers the manifests, and reading them again would take most of the model's time.
-        for stored in listing
-            .snapshots
-            .iter()
-            .filter(|stored| stored.manifest.is_some())
-        {
+        for stored in listing.snapshots.iter().filter(|stored| stored.has_manifest()) {
             manifests.insert(stored.name.clone(), &folder.taken(&stored.name).metadata);
         }
         Ok(Self {
@@ -123,7 +119,10 @@ impl Cluster {
         };
         let revision = self.state.revision;
         if let Some(stored) = self.stored.as_ref().filter(|stored| stored.revision < revision) {
-            let name = SnapshotName::delta(stored.revision + 1, revision, clock, self.compression);
+            let name = match self.compression {
+                Compression::Zstd => SnapshotName::packed_delta(stored.revision + 1, revision, clock),
+                other => SnapshotName::delta(stored.revision + 1, revision, clock, other),
+            };
             folder
                 .put(&view.store, name, metadata.clone(), &self.state, now)
                 .await?;

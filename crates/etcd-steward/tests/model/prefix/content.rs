@@ -7,7 +7,7 @@ use etcd_storage::{
     bolt::BulkWriter,
     checksum::Sha256Sum,
     compression::{self, Compression},
-    delta::{Encoder, Event, EventKind},
+    delta::{Encoder, Event, EventKind, Format},
     mvcc::{KeyValue, RecordKey, Revision},
 };
 use snapstore::{SnapshotKind, SnapshotName};
@@ -57,7 +57,12 @@ pub(super) fn of(name: &SnapshotName, last: &Rc<State>) -> Bytes {
         .history()
         .take_while(|state| state.revision >= name.start_revision)
         .collect();
-    let mut encoder = Encoder::new(Vec::new());
+    let format = if name.is_packed {
+        Format::Binary
+    } else {
+        Format::Json
+    };
+    let mut encoder = Encoder::with_format(format, Vec::new());
     for state in states.into_iter().rev() {
         let added = state.keys - state.previous.as_ref().unwrap().keys;
         let event = Event {

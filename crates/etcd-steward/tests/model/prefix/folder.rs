@@ -33,7 +33,10 @@ impl Taken {
     }
 
     pub(crate) fn manifest_path(&self) -> String {
-        format!("v2/Manifest-{}", self.name)
+        match self.name.is_packed {
+            true => self.path(),
+            false => format!("v2/Manifest-{}", self.name),
+        }
     }
 }
 

@@ -91,3 +91,18 @@ async fn a_flipped_bit_in_any_byte_is_noticed_in_the_original_and_repaired_in_a_
         assert_eq!(fs::read(&copy_path).unwrap(), intact, "byte {at}");
     }
 }
+
+#[tokio::test]
+async fn an_intact_copy_stands_in_for_an_original_with_a_damaged_trailer() {
+    let (original, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (source, target) = (store(original.path(), None), store(second.path(), None));
+    let delta = put_chain(&source, 1, SnapshotMetadata::default()).await;
+    assert_eq!(copied(&source, &target).await.snapshots, 2);
+    let mut bytes = fs::read(&delta.object.key).unwrap();
+    let in_trailer = bytes.len() - 20;
+    for (at, failures) in [(in_trailer, 0), (10, 1)] {
+        bytes[at] ^= 1;
+        fs::write(&delta.object.key, &bytes).unwrap();
+        assert_eq!(copied(&source, &target).await.failed.len(), failures, "byte {at}");
+    }
+}

@@ -1,5 +1,8 @@
 //! Retention in stores with manifests, as an Etcd takes snapshots and is restored over weeks.
 
+use std::ops::RangeInclusive;
+
+use etcd_storage::{auth::AuthState, chain::SnapshotKind};
 use proptest::{prelude::*, test_runner::RngSeed};
 
 use super::*;
@@ -27,6 +30,60 @@ impl Store {
         store
     }
 
+    /// A store whose manifests have all that thinning needs to know.
+    fn with_users(policy: Policy) -> Self {
+        let mut store = Self::default();
+        store.rules.policy = policy;
+        (store.metadata.auth_state, store.metadata.keys) = (Some(AuthState::INITIAL), Some(1000));
+        store.begin("a", Some("u"), 0);
+        store
+    }
+
+    /// Has a scheduled full snapshot for each of so many hours, with deltas in between that are as large as it.
+    fn live(&mut self, hours: RangeInclusive<i64>, deltas: i64) {
+        for hour in hours {
+            (0..deltas)
+                .rev()
+                .for_each(|age| self.write(hour * HOUR - 1 - age));
+            self.full(SCHEDULED, hour * HOUR);
+        }
+    }
+
+    fn fulls(&self) -> Vec<i64> {
+        let fulls = self
+            .listing
+            .snapshots
+            .iter()
+            .filter(|stored| stored.name.kind == SnapshotKind::Full);
+        fulls
+            .map(|full| (full.taken_at().as_second() - NOW) / HOUR)
+            .collect()
+    }
+
+    /// The revision and the users that a restore gives for the time of a snapshot. `None` if the deltas have a gap.
+    fn state_at(&self, time: Timestamp) -> Option<(i64, Option<AuthState>)> {
+        let before = self
+            .listing
+            .snapshots
+            .iter()
+            .filter(|stored| stored.taken_at() <= time);
+        let (chains, _) = chain::group(before, |_| true);
+        let chain = chains.last()?;
+        let end = chain.snapshots().last()?.name.last_revision;
+        let users = self.manifests.get(chain.base?)?.stored_auth;
+        chain.reaches(end).then_some((end, users))
+    }
+
+    /// Those at the times of the last week's snapshots.
+    fn states(&self) -> Vec<(Timestamp, (i64, Option<AuthState>))> {
+        let times = self.listing.snapshots.iter().map(StoredSnapshot::taken_at);
+        let start = times.clone().max().unwrap().as_second() - 7 * DAY;
+        let times = times.filter(|time| time.as_second() >= start);
+        times
+            .filter_map(|time| Some((time, self.state_at(time)?)))
+            .collect()
+    }
+
     /// A new cluster takes its first snapshot. Its revisions overlap with those of the others.
     fn begin(&mut self, cluster: &str, etcd_uid: Option<&str>, at: i64) {
         self.rules.cluster = Some(cluster.to_owned());
@@ -47,7 +104,8 @@ impl Store {
         self.add(delta(self.revision, self.revision, NOW + at), at);
     }
 
-    fn add(&mut self, stored: StoredSnapshot, at: i64) {
+    fn add(&mut self, mut stored: StoredSnapshot, at: i64) {
+        stored.manifest = Some(object(&format!("Manifest-{}", stored.name)));
         self.manifests.insert(stored.name.clone(), &self.metadata);
         self.listing = listing(self.listing.snapshots.drain(..).chain([stored]));
         self.collect(at);
@@ -78,7 +136,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn by_default_each_second_of_a_day_has_its_chain(steps in prop::collection::vec((1..5 * HOUR, 0..5_usize), 1..60)) {
+    fn by_default_each_second_of_a_week_has_its_chain(steps in prop::collection::vec((1..30 * HOUR, 0..5_usize), 1..60)) {
         let (mut store, mut now) = (Store::new(Policy::default()), 0);
         let (mut fulls, mut all) = (vec![0], vec![0]);
         for (pause, step) in steps {
@@ -90,9 +148,31 @@ proptest! {
             } else {
                 store.write(now);
             }
-            let base = fulls.iter().rfind(|at| **at < now - DAY).unwrap_or(&0);
+            let base = fulls.iter().rfind(|at| **at < now - 7 * DAY).unwrap_or(&0);
             all.retain(|at| at >= base);
             prop_assert!(store.collect(now).ends_with(&all));
+        }
+    }
+
+    /// The steps are writes, lost deltas, changes of users, and full snapshots with and without a schedule.
+    #[test]
+    fn thinning_keeps_each_revision_and_its_users(steps in prop::collection::vec((1..3 * HOUR, 0..12_u8), 1..100)) {
+        let named = Policy { delta_retention: Some(Duration::from_hours(7 * 24)), ..Policy::default() };
+        let (mut thinned, mut whole, mut now) = (Store::with_users(Policy::default()), Store::with_users(named), 0);
+        for (pause, step) in steps {
+            now += pause;
+            for store in [&mut thinned, &mut whole] {
+                match step {
+                    0 => store.revision += 1,
+                    1 => store.metadata.auth_state.as_mut().unwrap().revision += 1,
+                    2 => store.full(UNSCHEDULED, now),
+                    3..6 => store.write(now),
+                    _ => store.full(SCHEDULED, now),
+                }
+            }
+            for (time, state) in whole.states() {
+                prop_assert_eq!(thinned.state_at(time), Some(state), "{:?}", thinned.listing);
+            }
         }
     }
 
@@ -116,7 +196,7 @@ proptest! {
 
 #[test]
 fn unscheduled_snapshots_expire() {
-    for (policy, most) in [(Policy::default(), 14), (limit(3), 6), (EXPONENTIAL, 17)] {
+    for (policy, most) in [(Policy::default(), 60), (limit(3), 6), (EXPONENTIAL, 17)] {
         let mut store = Store::new(policy);
         (1..=240).for_each(|n| store.full(UNSCHEDULED, n * 6 * HOUR));
         let kept = store.collect(60 * DAY);
@@ -218,4 +298,90 @@ fn nothing_expires_while_retention_is_off() {
     store.write(1);
     store.full(SCHEDULED, 2);
     assert_eq!(store.collect(99 * DAY), [0, 1, 2]);
+}
+
+#[test]
+fn a_full_snapshot_stays_where_the_deltas_are_worth_it() {
+    // The limit keeps the last seven. The hours 1 and 11 are the first of their days.
+    for (deltas, expected) in [
+        (0, &[1, 11][..]),
+        (1, &[1, 3, 5, 7, 9, 11, 13]),
+        (2, &Vec::from_iter(1..14)),
+    ] {
+        let mut store = Store::with_users(Policy::default());
+        store.live(1..=20, deltas);
+        assert_eq!(store.fulls(), [&[0], expected, &Vec::from_iter(14..=20)].concat());
+    }
+}
+
+#[test]
+fn a_named_window_and_the_snapshots_of_a_policy_are_not_thinned() {
+    let week = Some(Duration::from_hours(7 * 24));
+    for policy in [
+        Policy {
+            delta_retention: week,
+            ..Policy::default()
+        },
+        Policy {
+            delta_retention: None,
+            ..EXPONENTIAL
+        },
+        Policy {
+            delta_retention: None,
+            ..limit(100)
+        },
+    ] {
+        let mut store = Store::with_users(policy);
+        store.live(1..=10, 0);
+        assert_eq!(store.fulls(), Vec::from_iter(0..=10), "{policy:?}");
+    }
+}
+
+#[test]
+fn the_first_full_snapshot_with_another_key_or_far_fewer_keys_stays() {
+    let key = serde_json::json!({"key": "new", "recipient": "age1new"});
+    let changes: [&dyn Fn(&mut SnapshotMetadata); 2] = [
+        &|metadata| metadata.encryption = serde_json::from_value(key.clone()).unwrap(),
+        &|metadata| metadata.keys = Some(10),
+    ];
+    for change in changes {
+        let mut store = Store::with_users(Policy::default());
+        store.live(1..=4, 0);
+        change(&mut store.metadata);
+        store.live(5..=20, 0);
+        let fulls = store.fulls();
+        assert!(
+            fulls.contains(&5) && !fulls.contains(&3) && !fulls.contains(&6),
+            "{fulls:?}"
+        );
+    }
+}
+
+#[test]
+fn a_store_without_room_gives_up_day_after_day_down_to_the_last() {
+    let (mut store, now) = (Store::new(Policy::default()), 40 * DAY);
+    for step in 1..=40 * 12 {
+        store.write(2 * step * HOUR - 1);
+        store.full(SCHEDULED, 2 * step * HOUR);
+    }
+    let mut reaches = vec![now - store.collect(now)[0]];
+    while store.rules.give_up_a_day(
+        Some(time(NOW + now - reaches[reaches.len() - 1])),
+        time(NOW + now),
+    ) {
+        reaches.push(now - store.collect(now)[0]);
+    }
+    assert!((29 * DAY..=30 * DAY).contains(&reaches[0]), "{reaches:?}");
+    assert!(
+        reaches.is_sorted_by(|more, less| (0..=DAY + 2 * HOUR).contains(&(more - less))),
+        "{reaches:?}"
+    );
+    assert_eq!(reaches.last(), Some(&(DAY + 2 * HOUR)));
+
+    // The reach grows again from what is left.
+    store.live(40 * 24 + 1..=43 * 24, 1);
+    assert!(store.collect(43 * DAY)[0] < 40 * DAY);
+
+    store.rules.policy.delta_retention = Some(Duration::from_hours(72));
+    assert!(!store.rules.give_up_a_day(None, time(NOW + 43 * DAY)));
 }

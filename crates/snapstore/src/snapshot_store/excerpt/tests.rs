@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use etcd_storage::compression::Compression;
+use etcd_storage::{auth::AuthState, compression::Compression};
 use jiff::{SignedDuration, Timestamp};
 use proptest::{prelude::*, test_runner::RngSeed};
 use tempfile::TempDir;
@@ -71,6 +71,27 @@ fn store(names: &[SnapshotName]) -> (SnapshotStore, TempDir) {
     }
     let config = StoreConfig::new(Provider::Local, folder.path().to_str().unwrap(), "");
     let store = config.open_without_manifests().unwrap();
+    store.excerpts.lock().is_large = true;
+    (store, folder)
+}
+
+/// Like [`store`], with the manifests of a cluster that only takes scheduled full snapshots.
+async fn scheduled_store(names: &[SnapshotName]) -> (SnapshotStore, TempDir) {
+    let (_, folder) = store(&[]);
+    let config = StoreConfig::new(Provider::Local, folder.path().to_str().unwrap(), "");
+    let store = config.open(&Signing::default()).unwrap();
+    for name in names {
+        let metadata = SnapshotMetadata {
+            cluster_id: Some("a".to_owned()),
+            auth_state: Some(AuthState::INITIAL),
+            keys: Some(1000),
+            scheduled: Some(true),
+            ..SnapshotMetadata::default()
+        };
+        let size = if name.kind == SnapshotKind::Full { 200 } else { 64 };
+        let body = Body::from_bytes(vec![0; size]).with_metadata(move || metadata);
+        store.put(name, body).await.unwrap();
+    }
     store.excerpts.lock().is_large = true;
     (store, folder)
 }
@@ -194,6 +215,23 @@ proptest! {
             let (mut manifests, mut sweep) = (ManifestIndex::default(), Sweep::new(&swept, &rules));
             sweep.batch = batch;
             let whole = planned.list().await?;
+            let decisions = plan(&whole, &manifests, &rules, |_| true, Timestamp::now());
+            collect(planned.objects(), &decisions, Timestamp::now()).await;
+            sweep.run(swept.list_newest().await?, &mut manifests, |_| true, swept.objects()).await?;
+            Ok::<_, crate::Error>((names(&planned.list().await?), names(&swept.list().await?)))
+        }).unwrap();
+        prop_assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn a_sweep_thins_out_what_the_plan_of_the_whole_store_does(shapes in shapes(), batch in 0..20_usize) {
+        let (history, rules) = (history(&shapes), Rules::default());
+        let (expected, found) = block_on(async {
+            let ((planned, _one), (swept, _other)) = (scheduled_store(&history).await, scheduled_store(&history).await);
+            let (mut manifests, mut sweep) = (ManifestIndex::default(), Sweep::new(&swept, &rules));
+            sweep.batch = batch;
+            let whole = planned.list().await?;
+            manifests.refresh(&planned, &whole).await?;
             let decisions = plan(&whole, &manifests, &rules, |_| true, Timestamp::now());
             collect(planned.objects(), &decisions, Timestamp::now()).await;
             sweep.run(swept.list_newest().await?, &mut manifests, |_| true, swept.objects()).await?;

@@ -1,8 +1,8 @@
-//! Asks the [indexes](etcd_storage::delta::index) of a store which deltas a log needn't read.
+//! Asks the [indexes](etcd_storage::delta::index) of a store which deltas needn't be read.
 //!
 //! # Invariants
 //!
-//! - An index only ever says that a delta is unaffected. So one that is missing, damaged or not accepted makes the log read more
+//! - An index only stands in for deltas that the listing has. One that is missing, damaged or not accepted makes its reader read more
 //!   deltas, and changes nothing else.
 //! - Gaps are found in the listing, never in an index.
 
@@ -28,24 +28,40 @@ use crate::snapshot::ReadManifest;
 const MAX_BATCH: usize = 32;
 const MAX_BATCH_BYTES: u64 = 16 << 20;
 
-pub(super) struct Indexes<'a> {
+/// What an index says about a delta that changes no selected key.
+#[derive(Debug, Clone)]
+pub struct StandIn {
+    /// That of the index, which names the same timeline and the same encryption key as the delta's own.
+    pub manifest: Arc<ReadManifest>,
+    /// The keys that the delta creates, less those that it deletes.
+    pub(crate) new_keys: Option<i64>,
+}
+
+/// Reads indexes as they are needed. That is fastest if the deltas are asked for from the newest to the oldest.
+#[derive(Debug)]
+pub struct Indexes<'a> {
     store: &'a Arc<SnapshotStore>,
-    selection: &'a Selection,
+    selection: Selection,
     /// In ascending order of their last revisions.
     unread: Vec<StoredSnapshot>,
     /// Batches begin small, because many logs end after their first changes.
     batch: usize,
-    /// Each with the manifest of its index, which names the same timeline as the delta's own.
-    unaffected: HashMap<IndexedDelta, Arc<ReadManifest>>,
+    /// By the name and the size of the delta.
+    unaffected: HashMap<(String, u64), StandIn>,
 }
 
 impl<'a> Indexes<'a> {
-    pub(super) fn new(
+    /// For a reader that needs no events, and so gets a stand-in for each indexed delta.
+    pub fn without_events(store: &'a Arc<SnapshotStore>, listed: Vec<StoredSnapshot>) -> Self {
+        Self::new(store, Selection::filtered(&[], |_| false), listed)
+    }
+
+    pub(crate) fn new(
         store: &'a Arc<SnapshotStore>,
-        selection: &'a Selection,
+        selection: Selection,
         mut listed: Vec<StoredSnapshot>,
     ) -> Self {
-        let selects_all = matches!(selection, Selection::Prefix(prefix) if prefix.is_empty());
+        let selects_all = matches!(&selection, Selection::Prefix(prefix) if prefix.is_empty());
         listed.retain(|index| !index.excluded && !selects_all);
         listed.sort_by(|one, other| one.name.cmp(&other.name));
         Self {
@@ -57,8 +73,8 @@ impl<'a> Indexes<'a> {
         }
     }
 
-    /// A stand-in for the manifest of a delta that is known to change no selected key.
-    pub(super) async fn vouch_for(&mut self, delta: &StoredSnapshot) -> Option<Arc<ReadManifest>> {
+    /// `None` unless the delta is known to change no selected key.
+    pub async fn vouch_for(&mut self, delta: &StoredSnapshot) -> Option<StandIn> {
         if !delta.name.is_packed {
             return None;
         }
@@ -73,11 +89,12 @@ impl<'a> Indexes<'a> {
                 None => break,
             }
         }
-        let (name, size) = (delta.name.to_string(), delta.object.size);
-        self.unaffected.get(&IndexedDelta { name, size }).cloned()
+        self.unaffected
+            .get(&(delta.name.to_string(), delta.object.size))
+            .cloned()
     }
 
-    /// Reads this index, and some older ones, which the log needs next.
+    /// Reads this index, and some older ones, which the reader needs next.
     async fn read_back_from(&mut self, newest: usize) {
         let mut bytes = 0;
         let fits = |index: &&StoredSnapshot| {
@@ -97,8 +114,11 @@ impl<'a> Indexes<'a> {
             match read {
                 Ok((manifest, deltas)) => {
                     let manifest = Arc::new(ReadManifest::Unsigned(manifest));
-                    self.unaffected
-                        .extend(deltas.into_iter().map(|delta| (delta, Arc::clone(&manifest))));
+                    for IndexedDelta { name, size, new_keys } in deltas {
+                        let manifest = Arc::clone(&manifest);
+                        self.unaffected
+                            .insert((name, size), StandIn { manifest, new_keys });
+                    }
                 }
                 Err(error) => debug!(
                     key = index.object.key,
