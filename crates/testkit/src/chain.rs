@@ -1,11 +1,6 @@
 //! Checks and edits of the snapshots in a store.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::Path,
-    time::{Duration, SystemTime},
-};
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
@@ -136,10 +131,11 @@ pub fn change_manifest(store: &Path, full: &str, field: &str, value: Value) -> a
     Ok(fs::write(path, envelope.to_string())?)
 }
 
-/// Makes all objects of a Local store so old. Retention goes by the time at which the store has received them.
+/// Makes all objects of a Local store so much older. Retention goes by the time at which the store has received them.
 pub fn age(store: &Path, age: Duration) -> anyhow::Result<()> {
     for entry in fs::read_dir(store.join("v2"))? {
-        fs::File::open(entry?.path())?.set_modified(SystemTime::now() - age)?;
+        let file = fs::File::open(entry?.path())?;
+        file.set_modified(file.metadata()?.modified()? - age)?;
     }
     Ok(())
 }

@@ -88,7 +88,12 @@ impl<'a> Steward<'a> {
         let data_dir = self.work.join("steward");
         let usage = self.run(
             &[
-                &["restore", "--bump-revision=1000", "--data-dir", text(&data_dir)],
+                &[
+                    "restore",
+                    "--bump-revision=1000000000",
+                    "--data-dir",
+                    text(&data_dir),
+                ],
                 flags,
             ]
             .concat(),

@@ -113,8 +113,12 @@ async fn the_leaving_member_is_asked_if_the_own_etcd_refuses() -> anyhow::Result
         }
     });
     answer.await??;
-    ensure!(names(&rig, 0).await? == ["t1-0", "t1-1", "t1-2"]);
-    Ok(())
+    // Another member has carried out the removal, so this one may apply it later.
+    rig.wait_until("the member is gone", async || {
+        ensure!(names(&rig, 0).await? == ["t1-0", "t1-1", "t1-2"]);
+        Ok(())
+    })
+    .await
 }
 
 /// A member that is still learning, and one that has never started, have no name in the cluster.
