@@ -105,11 +105,18 @@ impl BucketClient for Client {
     async fn delete_batch(&self, location: &Location, objects: &[&Object]) -> Result<HashSet<String>> {
         let action = location.action("delete several objects of");
         // A server's XML parser may change white space, and so delete the object of another prefix.
-        let keys = objects.iter().map(|object| object.key.as_str());
-        let keys = keys.filter(|key| !key.contains(|c: char| c.is_whitespace() || c.is_control()));
+        let is_plain = |key: &&str| !key.contains(|c: char| c.is_whitespace() || c.is_control());
+        let unversioned = objects.iter().filter(|object| object.version.is_none());
+        let keys: Vec<_> = unversioned
+            .map(|object| object.key.as_str())
+            .filter(is_plain)
+            .collect();
+        if keys.is_empty() {
+            return Ok(HashSet::new());
+        }
         let request = Request {
             method: Method::POST,
-            body: xml::Delete::document(keys, &action)?.into(),
+            body: xml::Delete::document(keys.into_iter(), &action)?.into(),
             ..Request::query(vec![("delete", "")])
         };
         // The request needs a checksum, and MD5 is the only one that all servers accept for it.

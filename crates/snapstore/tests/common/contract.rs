@@ -137,7 +137,7 @@ pub(crate) async fn deletes(store: &SnapshotStore) {
     assert_eq!(error.kind(), ErrorKind::NotFound, "{error}");
 }
 
-/// A store needn't delete in batches, but S3 does.
+/// A store needn't delete in batches, but S3 does in a bucket without versions.
 pub(crate) async fn confirms_only_what_a_batch_has_deleted(store: &SnapshotStore) {
     let mut stored = Vec::new();
     for revision in 2..6 {
@@ -150,10 +150,8 @@ pub(crate) async fn confirms_only_what_a_batch_has_deleted(store: &SnapshotStore
     store.delete(&stored[0]).await.unwrap();
     let batch: Vec<_> = stored[..3].iter().collect();
     let confirmed = store.objects().delete_batch(&batch).await.unwrap();
-    assert_eq!(
-        confirmed.len(),
-        if store.location().starts_with("s3:") { 3 } else { 0 }
-    );
+    let has_batches = store.location().starts_with("s3:") && stored[1].version.is_none();
+    assert_eq!(confirmed.len(), if has_batches { 3 } else { 0 });
     let listed = store.list().await.unwrap().snapshots;
     let left = stored[1..]
         .iter()
