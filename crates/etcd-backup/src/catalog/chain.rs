@@ -39,10 +39,9 @@ pub enum ChainError {
         "no full snapshot was taken before {time}, and the next one is damaged or lacks a valid signature"
     )]
     TooEarlyAndUnusable { time: Timestamp },
-    /// Only deltas say when a revision was written.
     #[error(
-        "no delta snapshot records what was written between snapshot {before} and {time}: instead of that \
-         time, choose snapshot {before}, the next snapshot ({after}), or a revision"
+        "no delta snapshot records what was written between snapshot {before} and {time}. That time may lie \
+         before the retention window. Instead of it, choose snapshot {before}, the next snapshot ({after}), or a revision"
     )]
     /// The time lies between two snapshots, with no delta in between. Only deltas record when a revision was written.
     Uncovered {
@@ -378,6 +377,9 @@ fn candidates_at(
             None => ChainError::TooEarlyAndUnusable { time },
         });
     }
+    if have_deltas_expired(&before, &after) {
+        return Ok(before);
+    }
     let mut deltas: Vec<_> = after
         .into_iter()
         .filter(|link| link.kind == SnapshotKind::Delta)
@@ -388,6 +390,24 @@ fn candidates_at(
     deltas.retain(|delta| end.is_none_or(|end| delta.start <= end));
     before.append(&mut deltas);
     Ok(before)
+}
+
+/// Whether the snapshots `before` a time end with a full one that has no deltas up to the next, as retention leaves the daily ones.
+/// The deltas of later chains would make that look like damage.
+fn have_deltas_expired(before: &[SnapshotRef], after: &[SnapshotRef]) -> bool {
+    let newest = before.iter().max_by_key(|link| (link.last, link.kind));
+    let Some(base) = newest.filter(|link| link.kind == SnapshotKind::Full) else {
+        return false;
+    };
+    let of_kind = |kind| {
+        after
+            .iter()
+            .filter(move |link| link.kind == kind && link.last > base.last)
+    };
+    let next = of_kind(SnapshotKind::Full).map(|full| full.last).min();
+    next.is_some_and(|next| {
+        of_kind(SnapshotKind::Delta).all(|delta| delta.start > base.last + 1 && delta.last >= next)
+    })
 }
 
 /// The revision of the first full snapshot that follows a restore after `time`. Snapshots from there on belong to a

@@ -77,6 +77,8 @@ pub(super) struct BackupContext {
     /// The failures and warnings that were already logged and published as Events.
     pub(super) reported: EventDeduplicator,
     pub(super) room: RoomRequests,
+    /// Tells an upload that somebody waits for a delta, as when the steward stops.
+    pub(super) delta_requested: Arc<Notify>,
     /// Tells the watch of the prefix that the store has a full snapshot that the owner doesn't know.
     pub(super) listing_due: Arc<Notify>,
     /// The last finding of each check since this steward was elected.
@@ -104,6 +106,7 @@ impl BackupContext {
             plausible_fulls: PlausibleFulls::default(),
             reported: EventDeduplicator::default(),
             room: RoomRequests::default(),
+            delta_requested: Arc::default(),
             listing_due: Arc::default(),
             checks: Arc::default(),
             state: Arc::default(),

@@ -7,7 +7,7 @@ use file_system::space::is_same_disk;
 use jiff::Timestamp;
 use process_basics::{HasReason as _, error_chain};
 use reason_codes::Reason;
-use snapstore::{ErrorKind, SnapshotKind};
+use snapstore::{ErrorKind, SnapshotKind, retention::Rules};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -66,8 +66,11 @@ impl BackupContext {
     }
 
     /// Reports that the oldest backups were given up in the store with this `location`.
-    pub(super) async fn report_shortened(&self, location: &str, oldest: Option<Timestamp>) {
-        let reach = oldest.map_or_default(|time| format!(", and the others reach back to {time:.0}"));
+    pub(super) async fn report_shortened(&self, location: &str, rules: &Rules, oldest: Option<Timestamp>) {
+        let reach = oldest.map_or_default(|oldest| {
+            let deltas = rules.window_start(Timestamp::now()).max(oldest);
+            format!(". Its deltas reach back to {deltas:.0}, and its full snapshots to {oldest:.0}")
+        });
         let note = format!(
             "{location} is full, so its oldest backups were deleted early{reach}: enlarge the store, or set a \
              shorter retention"

@@ -23,7 +23,7 @@ use process_basics::{backoff::jitter, error_chain};
 use snapstore::{
     Error, ManifestIndex, ObjectStore, SnapshotKind, StoredSnapshot,
     manifest::SignaturePolicy,
-    retention::{Action, Decision, RetentionSummary, Rule, Rules, Sweep, plan},
+    retention::{Action, Decision, RetentionSummary, Rule, Rules, StandIns, Sweep, plan},
 };
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
@@ -88,6 +88,7 @@ struct Sweeps {
     /// The time of the oldest full snapshot that was to stay.
     oldest: Option<Timestamp>,
     given_up_before: Option<Timestamp>,
+    stand_ins: StandIns,
 }
 
 impl Sweeps {
@@ -113,14 +114,13 @@ impl Sweeps {
             summary = self.delete_if_due(context, objects, &rules).await?;
         }
         if summary.as_ref().is_some_and(RetentionSummary::has_made_room) {
-            // An upload that has failed meanwhile may fit now.
-            context.room.take_store_full();
+            context.room.announce_made();
             if self.given_up_before != rules.given_up_before {
                 self.given_up_before = rules.given_up_before;
                 context.listing.fresh(&context.store).await?;
                 self.find_due(context, &rules).await?;
                 context
-                    .report_shortened(context.store.location(), self.oldest)
+                    .report_shortened(context.store.location(), &rules, self.oldest)
                     .await;
             }
         }
@@ -140,8 +140,10 @@ impl Sweeps {
         }
         self.succeeded_at = None;
         let examined = self.due.iter().filter(|(_, rule)| *rule == Rule::MayBeRedundant);
-        let sweep =
-            Sweep::new(&context.store, rules).with_examined(examined.map(|(key, _)| key.as_str()).collect());
+        let sweep = Sweep::new(&context.store, rules).continuing(
+            examined.map(|(key, _)| key.as_str()).collect(),
+            self.stand_ins.clone(),
+        );
         let listing = context.listing.fresh(&context.store).await?;
         let summary = Box::pin(sweep.run(listing, &mut manifests, is_verified(context), objects)).await?;
         if summary.failed.is_empty() {

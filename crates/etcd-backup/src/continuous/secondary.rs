@@ -26,7 +26,7 @@ use reason_codes::Reason;
 use snapstore::{
     Error, ErrorKind, Listing, SnapshotName, StoredSnapshot,
     copy::{self, Comparison, ComparisonCache, CopyOptions},
-    retention::{Rule, Rules, collect, plan},
+    retention::{Rule, Rules, StandIns, collect, plan},
 };
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -139,6 +139,7 @@ struct SecondarySync {
     originals: SharedManifests,
     /// The manifests in the second store. Other Etcds may store their snapshots there, too.
     manifests: SharedManifests,
+    stand_ins: StandIns,
     reported: EventDeduplicator,
     /// See [`Rules::given_up_before`]. The copy has to know it too, or it would bring those days back.
     given_up_before: Mutex<Option<Timestamp>>,
@@ -208,6 +209,12 @@ impl SecondarySync {
             decisions.retain(|decision| {
                 decision.rule != Rule::Redundant || !decision.name.cloned().is_some_and(is_original)
             });
+            let confirmed = self
+                .stand_ins
+                .confirm(&secondary.store, &listing, &mut decisions)
+                .await;
+            confirmed
+                .map_err(|error| SyncFailure::new("old backups in the second store can't be read", &error))?;
             let oldest = oldest_full_time(&decisions, &manifests, secondary.store.signatures());
             let collected = collect(&store, &decisions, now).await;
             let needs_room = failure == Some(ErrorKind::StoreFull) && collected.has_found_nothing();
@@ -218,7 +225,9 @@ impl SecondarySync {
         if collected.has_made_room()
             && mem::replace(&mut *self.given_up_before.lock(), rules.given_up_before) != rules.given_up_before
         {
-            context.report_shortened(secondary.store.location(), oldest).await;
+            context
+                .report_shortened(secondary.store.location(), &rules, oldest)
+                .await;
         }
         match collected.failed.first() {
             Some(failed) if !store.has_refused() => {

@@ -175,6 +175,7 @@ impl Snapshotter {
     ) -> Result<Infallible, BackupError> {
         let mut secret_checks = interval(secrets::CHECK_INTERVAL);
         secret_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut room = self.context.room.made();
         loop {
             self.start_full();
             self.start_delta().await?;
@@ -184,6 +185,7 @@ impl Snapshotter {
                 request = requests.recv() => self.accept(request.ok_or(BackupError::NotLeader)?).await?,
                 due = self.schedule.next_due() => self.handle_due(due).await?,
                 Some(full) = external_snapshots.recv() => self.continue_from(&full),
+                _ = room.changed() => self.jobs.fulls.end_backoff(),
                 _ = secret_checks.tick() => self.check_keys(),
             }
         }
@@ -323,6 +325,7 @@ impl Snapshotter {
             self.jobs.fulls.request(request);
             return Ok(());
         }
+        self.context.delta_requested.notify_waiters();
         // The fence's read is linearizable, so its revision includes every write from before the request.
         match self.fence.check().await {
             Ok(revision) => self.jobs.deltas.request(revision, request.done),

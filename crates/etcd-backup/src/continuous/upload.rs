@@ -347,6 +347,7 @@ where
     let sent = object.content.digest().await;
     let sent = sent.map_err(|source| context.store_error(source))?;
     loop {
+        let (mut room, requested) = (context.room.made(), context.delta_requested.notified());
         let (on_cancel, mut canceled) = oneshot::channel();
         let put = match body().await {
             Ok(body) => {
@@ -393,7 +394,11 @@ where
             return Err(error);
         }
         context.report_snapshot_failure(name.kind, &error).await;
-        sleep(backoff.next_wait()).await;
+        tokio::select! {
+            () = sleep(backoff.next_wait()) => {}
+            _ = room.changed() => backoff.reset(),
+            () = requested, if name.kind == SnapshotKind::Delta => {}
+        }
     }
 }
 

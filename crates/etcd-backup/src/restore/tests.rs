@@ -54,6 +54,15 @@ fn a_time_without_its_deltas_is_refused_for_good() {
 }
 
 #[test]
+fn a_time_whose_deltas_have_expired_is_no_damage() {
+    let refusal = planned(&[F8, F20, D26], &json!({}), &at(time(115))).unwrap_err();
+    assert!(
+        !refusal.is_damage() && refusal.to_string().contains(F20),
+        "{refusal}"
+    );
+}
+
+#[test]
 fn an_idle_time_before_a_rewind_is_covered() {
     let names = [
         F8,

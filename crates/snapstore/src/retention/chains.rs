@@ -30,6 +30,8 @@ struct Candidate<'a> {
     deltas: Disposition,
     /// Whether the full snapshot has a reason to stay other than the retention window.
     is_pinned: bool,
+    /// The later full snapshots whose deltas were joined to this chain.
+    redundant: Vec<&'a StoredSnapshot>,
 }
 
 impl Candidate<'_> {
@@ -66,6 +68,7 @@ impl Planner<'_> {
                     Disposition::delete(Rule::DeltaRetentionOver)
                 }),
                 is_pinned: false,
+                redundant: Vec::new(),
                 chain,
             }));
         }
@@ -89,7 +92,8 @@ impl Planner<'_> {
                     None => Some(Disposition::keep(Rule::NoVerifiedChain, None)),
                     Some((by_revision, by_time)) => {
                         let is_newer = stored.name >= by_revision.name
-                            || stored.name.created_on >= by_time.name.created_on;
+                            || (stored.name.created_on, &stored.name)
+                                >= (by_time.name.created_on, &by_time.name);
                         (is_present(timeline) && is_newer)
                             .then_some(Disposition::keep(Rule::NewestChain, None))
                     }
@@ -108,13 +112,14 @@ impl Planner<'_> {
             candidate.full = candidate.full.or_kept(protected);
             candidate.is_pinned |= protected.is_some();
         }
-        let mut decisions = self.thin_out(&mut candidates);
+        self.thin_out(&mut candidates);
         self.keep_key_loss_evidence(&mut candidates);
         // A full snapshot that stays for now may need evidence too.
         if self.keep_unlisted(&mut candidates, protect) {
             self.keep_key_loss_evidence(&mut candidates);
         }
 
+        let mut decisions = Vec::new();
         for candidate in &candidates {
             decisions.extend(self.decide_chain(candidate, |stored| protect(candidate.timeline, stored)));
         }
@@ -280,6 +285,19 @@ impl Planner<'_> {
             decisions.push(disposition.on_snapshot(snapshot));
         }
         decisions.reverse();
+        // Each follows the last delta that it has made unnecessary so far.
+        for full in &candidate.redundant {
+            let is_covered = |decision: &Decision<'_>| {
+                decision
+                    .name
+                    .is_some_and(|name| name.last_revision <= full.name.last_revision)
+            };
+            let disposition = Disposition::delete(Rule::Redundant).unless_locked(&full.object, self.now);
+            decisions.insert(
+                decisions.partition_point(is_covered),
+                disposition.on_snapshot(full),
+            );
+        }
         decisions
     }
 }

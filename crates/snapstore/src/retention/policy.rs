@@ -44,6 +44,11 @@ impl Rules {
         true
     }
 
+    /// The earliest time for which the deltas are kept.
+    pub fn window_start(&self, now: Timestamp) -> Timestamp {
+        now.saturating_sub(self.window(now)).unwrap_or(Timestamp::MIN)
+    }
+
     /// How long a chain stays after the next full snapshot has superseded it.
     ///
     /// Times in names are rounded down to seconds, so a restore to the second of that full snapshot still needs the

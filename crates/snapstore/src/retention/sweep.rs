@@ -17,7 +17,7 @@ use std::collections::HashSet;
 use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
 
-use super::{Decision, RetentionSummary, Rule, Rules, collect, plan};
+use super::{Decision, RetentionSummary, Rule, Rules, StandIns, collect, plan};
 use crate::{
     error::Result,
     listing::{Listing, StoredSnapshot},
@@ -37,6 +37,7 @@ pub struct Sweep<'a> {
     rules: &'a Rules,
     /// The keys of full snapshots that an earlier sweep has found to be worth keeping.
     examined: HashSet<&'a str>,
+    stand_ins: StandIns,
     /// The most objects of old chains in a batch, unless a single chain has more.
     pub(crate) batch: usize,
 }
@@ -47,14 +48,20 @@ impl<'a> Sweep<'a> {
             store,
             rules,
             examined: HashSet::new(),
+            stand_ins: StandIns::default(),
             batch: 50_000,
         }
     }
 
-    /// Doesn't ask again whether the full snapshots with these keys are redundant. The answer takes a listing of their chains.
+    /// Continues earlier sweeps. It doesn't ask again whether the full snapshots with the `examined` keys are redundant, which takes a
+    /// listing of their chains, and doesn't read the `stand_ins` again.
     #[must_use]
-    pub fn with_examined(self, examined: HashSet<&'a str>) -> Self {
-        Self { examined, ..self }
+    pub fn continuing(self, examined: HashSet<&'a str>, stand_ins: StandIns) -> Self {
+        Self {
+            examined,
+            stand_ins,
+            ..self
+        }
     }
 
     /// Deletes what is due through `objects`. `newest` is a fresh [excerpt](SnapshotStore::list_newest) of the store. See
@@ -74,6 +81,9 @@ impl<'a> Sweep<'a> {
             let mut decisions = plan(&listing, manifests, self.rules, &is_verified, now);
             let due = self.unlisted_chains(&decisions);
             postpone_thinning(&mut decisions, &due);
+            self.stand_ins
+                .confirm(self.store, &listing, &mut decisions)
+                .await?;
             (collect(objects, &decisions, now).await, due)
         };
         let mut chains = due.len();
@@ -99,6 +109,9 @@ impl<'a> Sweep<'a> {
             let mut decisions = plan(&listing, manifests, self.rules, &is_verified, Timestamp::now());
             due.drain(..chains);
             postpone_thinning(&mut decisions, &due);
+            self.stand_ins
+                .confirm(self.store, &listing, &mut decisions)
+                .await?;
             summary.delete_due(objects, &decisions).await;
         }
         Ok(summary)

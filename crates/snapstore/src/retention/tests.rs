@@ -482,3 +482,9 @@ fn a_copy_lacks_what_would_be_deleted() {
     let decisions = plan(&listing, &policy, |_| true, time(NOW));
     assert!(decisions.iter().all(|decision| decision.action == Action::Keep));
 }
+
+#[test]
+fn a_delta_of_the_same_second_as_the_newest_full_snapshot_goes_with_its_chain() {
+    let listed = listing([full(1, NOW - HOUR), delta(2, 5, NOW - 60), full(5, NOW - 60)]);
+    assert_eq!(kept(&listed, &limit(1), NOW), [NOW - 60]);
+}

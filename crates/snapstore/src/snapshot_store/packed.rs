@@ -24,6 +24,9 @@ const USUAL_TRAILER_SIZE: u64 = 4 << 10;
 /// A larger object isn't read as an index. The keys in an index take half as much before their compression.
 const MAX_INDEX_SIZE: u64 = 24 << 20;
 
+/// A check reads a smaller delta into memory, which saves the request for its trailer.
+const MAX_BUFFERED_SIZE: u64 = 256 << 10;
+
 impl SnapshotStore {
     /// Stores a compressed index, encrypted and signed like a snapshot. `spanned` is the name of a packed delta with all
     /// revisions of the indexed deltas.
@@ -39,18 +42,37 @@ impl SnapshotStore {
 
     /// Reads an index with one request, and returns its stored content. Fails unless it would be accepted as a snapshot.
     pub async fn read_index(&self, index: &StoredSnapshot) -> Result<(Manifest, Bytes)> {
-        let refusal = |why| Error::new(ErrorKind::Corrupt, format!("read {}", index.object.key), why);
         if index.object.size > MAX_INDEX_SIZE {
-            return Err(refusal("it is too large for an index".to_owned()));
+            return Err(unusable(index, "it is too large for an index"));
         }
-        let (content, envelope) = self.unpack(index).await?;
-        let attestation = self.verify_manifest(Some(&envelope), &index.name)?;
-        let manifest = self.signatures().check(attestation).map_err(refusal)?;
-        let manifest = manifest.ok_or_else(|| damaged(&index.name))?;
+        self.read_packed(index).await
+    }
+
+    /// Fails unless a snapshot has a manifest that is accepted, and the content that the manifest describes. Needs no encryption key.
+    pub(crate) async fn check_against_manifest(&self, snapshot: &StoredSnapshot) -> Result<()> {
+        if snapshot.name.is_packed && snapshot.object.size <= MAX_BUFFERED_SIZE {
+            return self.read_packed(snapshot).await.map(drop);
+        }
+        let manifest = self.accepted(snapshot, self.envelope(snapshot).await?.as_deref())?;
+        manifest.check(&self.content_digest(snapshot).await?)
+    }
+
+    async fn read_packed(&self, packed: &StoredSnapshot) -> Result<(Manifest, Bytes)> {
+        let (content, envelope) = self.unpack(packed).await?;
+        let manifest = self.accepted(packed, Some(&envelope))?;
         let mut hasher = Hasher::default();
         hasher.update(&content);
         manifest.check(&hasher.finish())?;
         Ok((manifest, content))
+    }
+
+    fn accepted(&self, snapshot: &StoredSnapshot, envelope: Option<&[u8]>) -> Result<Manifest> {
+        let attestation = self.verify_manifest(envelope, &snapshot.name)?;
+        let manifest = self
+            .signatures()
+            .check(attestation)
+            .map_err(|why| unusable(snapshot, &why))?;
+        manifest.ok_or_else(|| unusable(snapshot, "it has no manifest"))
     }
 
     /// Appends the trailer to the stored form of a delta.
@@ -133,6 +155,10 @@ pub(super) fn without_trailer(whole: ByteStream, snapshot: &StoredSnapshot) -> B
         Ok(Some((content, None)))
     });
     chunks.boxed()
+}
+
+fn unusable(snapshot: &StoredSnapshot, why: &str) -> Error {
+    Error::new(ErrorKind::Corrupt, format!("read {}", snapshot.object.key), why)
 }
 
 fn damaged(name: &SnapshotName) -> Error {

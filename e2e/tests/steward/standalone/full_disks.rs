@@ -95,8 +95,6 @@ fn with_an_old_chain() -> Result<(StockCluster, SmallVolume)> {
     }
     cluster.wait_until_stored(last)?;
     steward.stop()?;
-    // A delta of the same second would count as a part of the new chain.
-    sleep(Duration::from_secs(2));
     cluster.run(&["compact", "--temp-dir=."])?;
     SmallVolume::fill(&volume.path().join("filler"));
     Ok((cluster, volume))
@@ -170,5 +168,20 @@ fn another_full_disk_costs_no_backups() -> Result<()> {
         "{}",
         steward.log()
     );
+    Ok(())
+}
+
+#[test]
+fn a_steward_that_stops_does_not_wait_out_the_pause_after_a_failed_upload() -> Result<()> {
+    let (mut cluster, volume) = with_small_store()?;
+    let steward = cluster.start_steward(&[])?;
+    cluster.wait_until_stored(1)?;
+    SmallVolume::fill(&volume.path().join("filler"));
+    cluster.etcd().put("/last", b"1", 0);
+    // By then, a pause is longer than the time that a stop has.
+    sleep(Duration::from_secs(40));
+    fs::remove_file(volume.path().join("filler"))?;
+    steward.stop()?;
+    ensure!(cluster.restored(&[])?.contains_key("/last"));
     Ok(())
 }

@@ -225,9 +225,13 @@ impl FullJobs {
         Finished::FullRetry
     }
 
-    pub(super) fn succeeded(&mut self, snapshot: &StoredSnapshot) {
+    pub(super) fn end_backoff(&mut self) {
         self.retry_at = None;
         self.backoff.reset();
+    }
+
+    pub(super) fn succeeded(&mut self, snapshot: &StoredSnapshot) {
+        self.end_backoff();
         for waiter in self.waiters.drain(..) {
             let _ = waiter.send(Ok(Some(snapshot.clone())));
         }

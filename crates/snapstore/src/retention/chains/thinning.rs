@@ -1,4 +1,5 @@
-//! Deletes those full snapshots of the default window that an earlier one and its deltas can stand in for.
+//! Deletes those full snapshots of the default window that an earlier one and its deltas can stand in for. This goes by names
+//! and manifests, so [`StandIns`](crate::retention::StandIns) reads those snapshots before the deletion.
 //!
 //! # Invariants
 //!
@@ -18,22 +19,13 @@ use std::mem;
 use backup_basics::deltas_worth_a_full_snapshot;
 
 use super::{Candidate, Planner};
-use crate::{
-    key_loss::is_key_loss,
-    listing::StoredSnapshot,
-    manifest_index::Entry,
-    retention::{
-        decision::{Decision, Disposition},
-        rule::Rule,
-    },
-};
+use crate::{key_loss::is_key_loss, listing::StoredSnapshot, manifest_index::Entry, retention::rule::Rule};
 
 impl Planner<'_> {
-    /// Joins each chain with a redundant full snapshot to the chain before it. Returns the decisions about those snapshots.
-    pub(super) fn thin_out<'a>(&self, candidates: &mut Vec<Candidate<'a>>) -> Vec<Decision<'a>> {
-        let mut decisions = Vec::new();
+    /// Joins each chain with a redundant full snapshot to the chain before it.
+    pub(super) fn thin_out(&self, candidates: &mut Vec<Candidate<'_>>) {
         if !self.rules.policy.has_default_window() {
-            return decisions;
+            return;
         }
         let mut rest = mem::take(candidates).into_iter();
         while let Some(mut candidate) = rest.next() {
@@ -60,9 +52,7 @@ impl Planner<'_> {
                             [&*before, &candidate].into_iter().chain(rest.as_slice()),
                         ) =>
                 {
-                    let disposition =
-                        Disposition::delete(Rule::Redundant).unless_locked(&full.object, self.now);
-                    decisions.push(disposition.on_snapshot(full));
+                    before.redundant.push(full);
                     before.keep_whole(Some(candidate.deltas));
                     before.chain.deltas.append(&mut candidate.chain.deltas);
                     continue;
@@ -71,7 +61,6 @@ impl Planner<'_> {
             }
             candidates.push(candidate);
         }
-        decisions
     }
 
     /// The full snapshots of three adjacent chains, if the rules and the manifests let the first stand in for the second.

@@ -296,3 +296,33 @@ async fn full_snapshots_of_others_do_not_end_the_newest_chain() {
         assert!(!listed.contains(&history[22]), "{other:?}");
     }
 }
+
+#[tokio::test]
+async fn a_full_snapshot_stays_if_one_that_would_stand_in_for_it_is_damaged() {
+    let history = history(&[(1, 5, false, false); 30]);
+    let sweep = async |damaged: Option<&SnapshotName>| {
+        let (store, folder) = scheduled_store(&history).await;
+        if let Some(name) = damaged {
+            let file = folder.path().join(format!("v2/{name}"));
+            fs::write(&file, vec![1; fs::read(&file).unwrap().len()]).unwrap();
+        }
+        let (newest, mut manifests) = (store.list_newest().await.unwrap(), ManifestIndex::default());
+        let rules = Rules::default();
+        let sweep = Sweep::new(&store, &rules);
+        sweep
+            .run(newest, &mut manifests, |_| true, store.objects())
+            .await
+            .unwrap();
+        names(&store.list().await.unwrap())
+    };
+    let kept = sweep(None).await;
+    let redundant = history.iter().position(|name| !kept.contains(name)).unwrap();
+    // These are a full snapshot and its delta.
+    for damaged in &history[redundant - 2..redundant] {
+        let kept = sweep(Some(damaged)).await;
+        assert!(
+            kept.contains(&history[redundant]) && kept.len() < history.len(),
+            "{damaged}"
+        );
+    }
+}
