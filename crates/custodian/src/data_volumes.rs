@@ -267,12 +267,16 @@ pub(crate) fn valid_until(cluster: &ObservedCluster, now: Timestamp) -> Option<T
 }
 
 /// `status.volumes`. It keeps its `previous` value during a hibernation, in which no claims are gathered.
-pub(crate) fn summary(cluster: &ObservedCluster, previous: &EtcdStatus) -> Option<VolumesSummary> {
+pub(crate) fn summary(
+    cluster: &ObservedCluster,
+    previous: &EtcdStatus,
+    has_cluster_id: bool,
+) -> Option<VolumesSummary> {
     if cluster.wanted_members() == 0 {
         return previous.volumes.clone();
     }
     // A claim that lacks the Etcd's labels isn't in the cache, and may have data.
-    if previous.cluster_id.is_some() && cluster.members.iter().any(|member| member.claim.is_none()) {
+    if has_cluster_id && cluster.members.iter().any(|member| member.claim.is_none()) {
         return None;
     }
     let (mut classes, mut largest) = (BTreeSet::new(), 0);

@@ -4,6 +4,8 @@
 //!
 //! - The report depends only on the observed objects, the previous status and the time. Whatever changes with time
 //!   alone must set `valid_until`, because no watch triggers a reconcile for it.
+//! - A report changes nothing if the objects are as they were for the previous one. Each write of the status triggers
+//!   another report, so the writes would never end.
 //! - A hibernated Etcd has no members to check. `Ready` is Inactive, the conditions on backups are still assessed, and the
 //!   other conditions on members and volumes keep their last status, with the reason `NotChecked`.
 //! - Once set, `clusterID` changes only when all members whose status is known agree on another ID.
@@ -152,7 +154,7 @@ impl Report {
                 health::ready_members(cluster, &members),
                 cluster.wanted_members()
             )),
-            volumes: data_volumes::summary(cluster, previous),
+            volumes: data_volumes::summary(cluster, previous, cluster_id.is_some()),
             cluster_id,
             version: lowest_version(&members),
             last_backup_time: backup.covered_until,
@@ -242,8 +244,10 @@ fn keep_while_hibernated(
 /// The previous conditions whose transition times are still valid. When an Etcd wakes up, the conditions that weren't
 /// checked during the hibernation get new times.
 fn checked_conditions(cluster: &ObservedCluster, previous: &EtcdStatus) -> Vec<Condition> {
-    let was_checked =
-        |condition: &&Condition| cluster.wanted_members() == 0 || condition.reason != Reason::NotChecked;
+    let ready = find_condition(&previous.conditions, READY);
+    let wakes_up =
+        cluster.wanted_members() > 0 && ready.is_some_and(|ready| ready.reason == Reason::NotChecked);
+    let was_checked = |condition: &&Condition| !wakes_up || condition.reason != Reason::NotChecked;
     previous.conditions.iter().filter(was_checked).cloned().collect()
 }
 

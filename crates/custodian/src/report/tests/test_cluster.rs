@@ -151,8 +151,20 @@ impl TestCluster {
         }
     }
 
+    /// Also checks that the status is at rest. Each write of a status triggers another report, so a status that changes
+    /// without a cause is written over and over.
     pub(super) fn report(&self, previous: &EtcdStatus, now: Timestamp) -> Report {
-        Report::new(&self.observed(), previous, THRESHOLDS, now)
+        let report = Report::new(&self.observed(), previous, THRESHOLDS, now);
+        let later = now + std::time::Duration::from_secs(1);
+        if report.valid_until.is_none_or(|end| end > later) {
+            let repeated = Report::new(&self.observed(), &report.status, THRESHOLDS, later);
+            assert_eq!(
+                json!(repeated.status),
+                json!(report.status),
+                "the status isn't at rest"
+            );
+        }
+        report
     }
 
     pub(super) fn status(&self) -> EtcdStatus {
