@@ -1,11 +1,14 @@
 //! The reference of commands and flags, and their uses in the manual, follow the programs' own help.
 
-use std::{fmt::Write as _, process::Command};
+use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use testkit::{machine::built_binary, steps::expect_error};
 
-use crate::pages::{check_generated, manual};
+use crate::{
+    flags,
+    pages::{check_generated, manual},
+};
 
 /// The help of a program, or of its command that the further words name.
 fn help(words: &[&str]) -> Result<String> {
@@ -20,19 +23,15 @@ fn help(words: &[&str]) -> Result<String> {
     Ok(text.lines().map(str::trim_end).collect::<Vec<_>>().join("\n"))
 }
 
-fn describe(page: &mut String, words: &[&str]) -> Result<()> {
+/// The name and the help of a program or command, and of all commands below it.
+fn helps(words: &[&str]) -> Result<Vec<(String, String)>> {
     let help = help(words)?;
-    writeln!(
-        page,
-        "\n#{} {}\n\n```text\n{help}\n```",
-        "#".repeat(words.len()),
-        words.join(" ")
-    )?;
-    listed(&help, "Commands:")
-        .into_iter()
-        .chain(listed(&help, "Commands for pods:"))
-        .filter(|command| *command != "help")
-        .try_for_each(|command| describe(page, &[words, &[command]].concat()))
+    let commands = [listed(&help, "Commands:"), listed(&help, "Commands for pods:")].concat();
+    let mut all = vec![(words.join(" "), help.clone())];
+    for command in commands.into_iter().filter(|command| *command != "help") {
+        all.extend(helps(&[words, &[command]].concat())?);
+    }
+    Ok(all)
 }
 
 /// The names of the commands that a help lists under `heading`.
@@ -58,7 +57,7 @@ fn reference_is_up_to_date() -> Result<()> {
     let mut page =
         "# Commands and flags\n\nThe other controllers have the flags of the etcd-controller.\n".to_owned();
     for program in ["etcd-steward", "etcd-launcher", "etcd-controller"] {
-        describe(&mut page, &[program])?;
+        page.push_str(&flags::describe(&helps(&[program])?)?);
     }
     check_generated("commands", "the programs' help", &page)
 }

@@ -3,6 +3,7 @@
 
 mod commands;
 mod configuration;
+mod flags;
 mod links;
 mod names;
 mod pages;
