@@ -87,9 +87,24 @@ impl Oracle<'_> {
             if may_be_unknown && UNKNOWN_TIME.iter().any(|words| refusal.contains(words)) {
                 return Ok(());
             }
-            let has_choices = refusal.contains("--timeline") && refusal.contains(timeline);
+            if let Some(offered) = way_to_last_good_state(&refusal) {
+                ensure!(
+                    self.store.restored(&offered)? == meant.states[&revision],
+                    "the offered restore {offered:?} isn't the state of {}",
+                    meant.name
+                );
+                self.exact += 1;
+            }
+            let names_choice = refusal.contains("--timeline") || way_to_last_good_state(&refusal).is_some();
+            let has_choices = names_choice && refusal.contains(timeline);
             ensure!(has_choices && !self.is_alone, "restore {refusal}");
         }
         bail!("restore {picked:?} asks for a choice again")
     }
+}
+
+/// The flags that a refusal offers if the newest state has lost most of its keys.
+fn way_to_last_good_state(refusal: &str) -> Option<Vec<&str>> {
+    let (_, offer) = refusal.split_once("To restore that state, run `etcd-steward restore ")?;
+    Some(offer.split('`').next()?.split(' ').collect())
 }
