@@ -103,9 +103,11 @@ impl Deleter<'_> {
         let group = batch
             .iter()
             .take(if deleted.is_empty() { limit } else { MAX_BATCH });
-        let expire = async |object: &Object| match deleted.contains(&object.key) {
-            true => Ok(()),
-            false => self.expire(object).await,
+        let expire = async |object: &Object| {
+            if deleted.contains(&object.key) {
+                return Ok(());
+            }
+            self.expire(object).await
         };
         let deletions: Vec<_> = group.map(|object| expire(object)).collect();
         join_all(deletions).await

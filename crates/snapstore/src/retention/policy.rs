@@ -34,7 +34,7 @@ impl Rules {
     pub fn give_up_a_day(&mut self, oldest: Option<Timestamp>, now: Timestamp) -> bool {
         let reach = self
             .daily_reach(now)
-            .unwrap_or(self.reach(defaults::RETENTION_WINDOW, now));
+            .unwrap_or_else(|| self.reach(defaults::RETENTION_WINDOW, now));
         if !self.policy.has_default_window() || reach <= MIN_REACH {
             return false;
         }

@@ -33,9 +33,10 @@ impl Taken {
     }
 
     pub(crate) fn manifest_path(&self) -> String {
-        match self.name.is_packed {
-            true => self.path(),
-            false => format!("v2/Manifest-{}", self.name),
+        if self.name.is_packed {
+            self.path()
+        } else {
+            format!("v2/Manifest-{}", self.name)
         }
     }
 }
