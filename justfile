@@ -20,7 +20,7 @@ export NEXTEST_TEST_THREADS := env("NEXTEST_TEST_THREADS", shell("echo $((4 * $1
 
 # The stages of `test` and `test-long`, in their order. `run` and the workflow read these two lines.
 test_stages := "lint unit charts changes loopback api-servers stores cluster"
-long_stages := "oldest-kubernetes power test-slow other-stores shakers drains long:1/3 long:2/3 long:3/3 disruptive upgrades standalone helm ipv6 newest-kubernetes"
+long_stages := "oldest-kubernetes power test-slow other-stores shakers drains long:1/3 long:2/3 long:3/3 disruptive upgrades standalone guides helm ipv6 newest-kubernetes"
 
 # The test programs that other recipes run. `unit` runs all the rest, so a new program runs unless it is added here.
 not_unit := "api_server|changes|cli|cluster|cluster_api|cluster_shaker|disruptive|drills|engine|long|power|robustness|shaker|steward|stores|twin|upgrades"
@@ -204,9 +204,14 @@ upgrades: install
     {{ scenarios }} --test upgrades
 
 # The guide to the steward alone: on a laptop, with a control plane as kubeadm lays it out, and its manifest in the dev cluster
-[group("stages of test-long"), metadata("bin/*", "deploy/standalone", "docs/usage/standalone.md", "e2e/standalone.sh")]
+[group("stages of test-long"), metadata("bin/*", "deploy/standalone", "docs/usage/standalone.md", "docs/usage/objects.md", "e2e/standalone.sh", "e2e/pages.sh")]
 standalone: install
     e2e/standalone.sh
+
+# The guides to production, to an undelete, and to the loss of the Kubernetes cluster. Replaces the dev cluster
+[group("stages of test-long"), metadata("bin/*", "deploy/helm", "docs/usage/production.md", "docs/usage/lost-cluster.md", "docs/usage/objects.md", "e2e/guides.sh", "e2e/pages.sh")]
+guides: install
+    e2e/guides.sh
 
 # Installs, upgrades and rollbacks with Helm 3 and 4. Replaces the dev cluster
 [group("stages of test-long"), metadata("bin/*", "deploy/helm", "e2e/install.sh", "e2e/releases", "e2e/helm*.sh", "deploy/gitops")]

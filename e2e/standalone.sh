@@ -7,15 +7,12 @@
 # The first two run the guide's own code blocks, with its ports and paths, in namespaces of their own.
 # shellcheck source=cluster/lib.sh
 . "$(dirname "$0")/cluster/lib.sh"
+# shellcheck source=pages.sh
+. "$HERE/../pages.sh"
 need_root
 cd "$HERE/../.."
-GUIDE=$PWD/docs/usage/standalone.md
+PAGE=standalone
 PATH=$(program_folder):$PATH
-
-block() { # block TEXT: the guide's code block that has this text
-  awk -v text="$1" '/^ *```/ { if (inside && index(code, text)) { printf "%s", code; found = 1; exit } inside = !inside; code = ""; next }
-    inside { code = code $0 "\n" } END { exit !found }' "$GUIDE"
-}
 
 laptop() {
   chmod 777 . && cp "$(command -v etcd-steward)" "$(command -v etcd)" "$(command -v etcdctl)" .
@@ -96,9 +93,9 @@ kubeadm() {
   kubectl -n shop create secret generic token --from-literal a=b && kubectl -n shop expose deployment web --port 80
   retry 90 has_pods
   for n in 1 2 3; do retry 120 grep -q 'stored a snapshot' "steward-$n.log"; done
-  bash -ec "$(block 'cat >/etc/default' | sed 's/^ *//')"
+  bash -ec "$(block 'cat >/etc/default')"
   before=$(lasting_objects) && kubectl delete namespace shop
-  on_node 1 "$(block 'objects log'); $(block 'objects restore')" <<<y
+  on_node 1 "$(PAGE=objects block /etc/default); $(PAGE=objects block 'objects log'); $(PAGE=objects block 'restore namespace')" <<<y
   retry 90 has_pods
   [[ $(lasting_objects) == "$before" ]] || die "the undelete hasn't brought the objects back"
 
@@ -142,6 +139,8 @@ manifest() {
   etcdctl --endpoints https://127.0.0.1:$port --cacert pki/ca.crt --cert pki/healthcheck-client.crt --key pki/healthcheck-client.key put /a b
   retry 90 etcd-steward keys get /a --store-provider Local --store-container "$PWD/backups"
   [[ $(kubectl -n kube-system exec daemonset/etcd-steward -- /etcd-steward keys get /a) == b ]] || die "kubectl exec needs flags"
+  eval "$(PAGE=objects block daemonset/etcd-steward)"
+  objects log --in shop
   kubectl -n kube-system logs -l app.kubernetes.io/name=etcd-steward
 }
 

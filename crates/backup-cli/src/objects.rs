@@ -32,7 +32,7 @@ pub(crate) struct SelectorArgs {
     #[arg(value_name = "TYPE[/NAME]")]
     arguments: Vec<String>,
     /// The namespace of the objects. The commands that only read default to all namespaces.
-    #[arg(short, long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(short, long, visible_alias = "in", value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     namespace: Option<String>,
     /// Select from all namespaces.
     #[arg(short = 'A', long, conflicts_with = "namespace")]
