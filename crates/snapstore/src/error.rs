@@ -85,6 +85,11 @@ impl ErrorKind {
         matches!(self, Self::EncryptionKeyMissing | Self::SnapshotTooLarge)
     }
 
+    /// Whether an object is too large for the store, or for the room that is left there.
+    pub fn lacks_room(self) -> bool {
+        matches!(self, Self::PayloadRejected | Self::StoreFull)
+    }
+
     /// The CamelCase word in conditions, Events and metric labels. Users match on it: it is API.
     pub fn reason(self) -> Reason {
         match self {

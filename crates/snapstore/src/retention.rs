@@ -30,10 +30,10 @@ mod decision;
 mod fulls;
 mod policy;
 mod rule;
-mod stand_ins;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod thinning_checks;
 mod timelines;
 
 use std::collections::{BTreeSet, HashSet};
@@ -46,8 +46,8 @@ pub use self::{
     decision::{Action, Decision},
     policy::{KeepFulls, Policy, Rules},
     rule::Rule,
-    stand_ins::StandIns,
     sweep::Sweep,
+    thinning_checks::ThinningChecks,
 };
 pub use crate::key_loss::{MIN_KEYS, is_key_loss};
 use crate::{
@@ -66,7 +66,7 @@ use crate::{
 ///
 /// An excerpt needs [all full snapshots](Listing::with_all_fulls), because the policy counts them.
 ///
-/// Callers must [confirm](StandIns::confirm) the redundant full snapshots. They must delete in reverse order, so that what remains of a chain can be restored even if they are interrupted.
+/// Callers must [confirm](ThinningChecks::confirm) the redundant full snapshots. They must delete in reverse order, so that what remains of a chain can be restored even if they are interrupted.
 pub fn plan<'a>(
     listing: &'a Listing,
     manifests: &ManifestIndex,

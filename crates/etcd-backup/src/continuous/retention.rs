@@ -23,7 +23,7 @@ use process_basics::{backoff::jitter, error_chain};
 use snapstore::{
     Error, ManifestIndex, ObjectStore, SnapshotKind, StoredSnapshot,
     manifest::SignaturePolicy,
-    retention::{Action, Decision, RetentionSummary, Rule, Rules, StandIns, Sweep, plan},
+    retention::{Action, Decision, RetentionSummary, Rule, Rules, Sweep, ThinningChecks, plan},
 };
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
@@ -88,7 +88,7 @@ struct Sweeps {
     /// The time of the oldest full snapshot that was to stay.
     oldest: Option<Timestamp>,
     given_up_before: Option<Timestamp>,
-    stand_ins: StandIns,
+    thinning_checks: ThinningChecks,
 }
 
 impl Sweeps {
@@ -142,7 +142,7 @@ impl Sweeps {
         let examined = self.due.iter().filter(|(_, rule)| *rule == Rule::MayBeRedundant);
         let sweep = Sweep::new(&context.store, rules).continuing(
             examined.map(|(key, _)| key.as_str()).collect(),
-            self.stand_ins.clone(),
+            self.thinning_checks.clone(),
         );
         let listing = context.listing.fresh(&context.store).await?;
         let summary = Box::pin(sweep.run(listing, &mut manifests, is_verified(context), objects)).await?;

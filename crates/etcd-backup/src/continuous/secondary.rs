@@ -26,7 +26,7 @@ use reason_codes::Reason;
 use snapstore::{
     Error, ErrorKind, Listing, SnapshotName, StoredSnapshot,
     copy::{self, Comparison, ComparisonCache, CopyOptions},
-    retention::{Rule, Rules, StandIns, collect, plan},
+    retention::{Rule, Rules, ThinningChecks, collect, plan},
 };
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -139,7 +139,7 @@ struct SecondarySync {
     originals: SharedManifests,
     /// The manifests in the second store. Other Etcds may store their snapshots there, too.
     manifests: SharedManifests,
-    stand_ins: StandIns,
+    thinning_checks: ThinningChecks,
     reported: EventDeduplicator,
     /// See [`Rules::given_up_before`]. The copy has to know it too, or it would bring those days back.
     given_up_before: Mutex<Option<Timestamp>>,
@@ -156,7 +156,7 @@ impl SecondarySync {
         let copied = self.copy(context, secondary).await;
         let failure = copied.as_ref().err().map(|failure| failure.kind);
         // Only retention can make room in a full store.
-        if failure.is_some_and(|kind| !matches!(kind, ErrorKind::StoreFull | ErrorKind::PayloadRejected)) {
+        if failure.is_some_and(|kind| !kind.lacks_room()) {
             return copied;
         }
         let pruned = self.prune(context, fence, secondary, failure).await;
@@ -210,7 +210,7 @@ impl SecondarySync {
                 decision.rule != Rule::Redundant || !decision.name.cloned().is_some_and(is_original)
             });
             let confirmed = self
-                .stand_ins
+                .thinning_checks
                 .confirm(&secondary.store, &listing, &mut decisions)
                 .await;
             confirmed

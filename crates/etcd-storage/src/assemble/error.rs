@@ -27,8 +27,8 @@ pub enum Error {
     LastRevisionMismatch { object: String, stated: i64, found: i64 },
     /// The target is before the history of the chain, which is compacted up to `compacted`.
     #[error(
-        "revision {target} can't be read from {object}: its history is compacted, and begins after revision \
-         {compacted}"
+        "revision {target} lies before the oldest snapshot that could have it, {object}: its history is compacted, \
+         and begins after revision {compacted}"
     )]
     TargetCompacted {
         object: String,

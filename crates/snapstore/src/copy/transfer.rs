@@ -415,15 +415,11 @@ impl Transfer<'_> {
 
     /// Records the failure of one snapshot. Returns errors that concern a whole store.
     fn fail(&mut self, snapshot: &StoredSnapshot, error: Error) -> Result<()> {
-        if !matches!(
+        let is_of_object = matches!(
             error.kind(),
-            ErrorKind::Corrupt
-                | ErrorKind::SourceFailed
-                | ErrorKind::NotFound
-                | ErrorKind::AlreadyExists
-                | ErrorKind::PayloadRejected
-                | ErrorKind::StoreFull
-        ) {
+            ErrorKind::Corrupt | ErrorKind::SourceFailed | ErrorKind::NotFound | ErrorKind::AlreadyExists
+        );
+        if !is_of_object && !error.kind().lacks_room() {
             return Err(error);
         }
         warn!(name = %snapshot.name, %error, "failed to copy a snapshot, skipping the delta snapshots that \

@@ -17,7 +17,7 @@ use std::collections::HashSet;
 use etcd_storage::chain::SnapshotKind;
 use jiff::Timestamp;
 
-use super::{Decision, RetentionSummary, Rule, Rules, StandIns, collect, plan};
+use super::{Decision, RetentionSummary, Rule, Rules, ThinningChecks, collect, plan};
 use crate::{
     error::Result,
     listing::{Listing, StoredSnapshot},
@@ -37,7 +37,7 @@ pub struct Sweep<'a> {
     rules: &'a Rules,
     /// The keys of full snapshots that an earlier sweep has found to be worth keeping.
     examined: HashSet<&'a str>,
-    stand_ins: StandIns,
+    thinning_checks: ThinningChecks,
     /// The most objects of old chains in a batch, unless a single chain has more.
     pub(crate) batch: usize,
 }
@@ -48,18 +48,18 @@ impl<'a> Sweep<'a> {
             store,
             rules,
             examined: HashSet::new(),
-            stand_ins: StandIns::default(),
+            thinning_checks: ThinningChecks::default(),
             batch: 50_000,
         }
     }
 
     /// Continues earlier sweeps. It doesn't ask again whether the full snapshots with the `examined` keys are redundant, which takes a
-    /// listing of their chains, and doesn't read the `stand_ins` again.
+    /// listing of their chains, and doesn't repeat the `thinning_checks`.
     #[must_use]
-    pub fn continuing(self, examined: HashSet<&'a str>, stand_ins: StandIns) -> Self {
+    pub fn continuing(self, examined: HashSet<&'a str>, thinning_checks: ThinningChecks) -> Self {
         Self {
             examined,
-            stand_ins,
+            thinning_checks,
             ..self
         }
     }
@@ -81,7 +81,7 @@ impl<'a> Sweep<'a> {
             let mut decisions = plan(&listing, manifests, self.rules, &is_verified, now);
             let due = self.unlisted_chains(&decisions);
             postpone_thinning(&mut decisions, &due);
-            self.stand_ins
+            self.thinning_checks
                 .confirm(self.store, &listing, &mut decisions)
                 .await?;
             (collect(objects, &decisions, now).await, due)
@@ -109,7 +109,7 @@ impl<'a> Sweep<'a> {
             let mut decisions = plan(&listing, manifests, self.rules, &is_verified, Timestamp::now());
             due.drain(..chains);
             postpone_thinning(&mut decisions, &due);
-            self.stand_ins
+            self.thinning_checks
                 .confirm(self.store, &listing, &mut decisions)
                 .await?;
             summary.delete_due(objects, &decisions).await;

@@ -100,10 +100,7 @@ impl BackupError {
     /// Whether a snapshot is too large for the store or for the scratch space.
     pub fn lacks_room(&self) -> bool {
         match self {
-            Self::Store { source, .. } => matches!(
-                source.kind(),
-                snapstore::ErrorKind::PayloadRejected | snapstore::ErrorKind::StoreFull
-            ),
+            Self::Store { source, .. } => source.kind().lacks_room(),
             Self::ScratchFull(_) => true,
             _ => false,
         }

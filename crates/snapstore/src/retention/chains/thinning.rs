@@ -1,5 +1,5 @@
 //! Deletes those full snapshots of the default window that an earlier one and its deltas can stand in for. This goes by names
-//! and manifests, so [`StandIns`](crate::retention::StandIns) reads those snapshots before the deletion.
+//! and manifests, so [`ThinningChecks`](crate::retention::ThinningChecks) reads those snapshots before the deletion.
 //!
 //! # Invariants
 //!

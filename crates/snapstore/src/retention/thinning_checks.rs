@@ -23,9 +23,9 @@ const MAX_CONCURRENT_READS: usize = 64;
 /// Remembers which objects of one store have failed the check, and which of the last chain have passed it. That chain grows by an
 /// hour's deltas each hour. Clones share their content.
 #[derive(Debug, Clone, Default)]
-pub struct StandIns(Arc<Mutex<HashMap<String, bool>>>);
+pub struct ThinningChecks(Arc<Mutex<HashMap<String, bool>>>);
 
-impl StandIns {
+impl ThinningChecks {
     /// Keeps each redundant full snapshot of a [`plan`](super::plan), unless the snapshots that lead to it match their manifests.
     pub async fn confirm(
         &self,
