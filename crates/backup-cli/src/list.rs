@@ -4,10 +4,7 @@ mod timelines;
 
 use std::io::{self, Write};
 
-use etcd_backup::{
-    indexes::{Indexes, StandIn},
-    snapshot::MAX_CONCURRENT_REQUESTS,
-};
+use etcd_backup::indexes::{Indexes, StandIn};
 use futures::future::join_all;
 use indicatif::HumanBytes;
 use serde::Serialize;
@@ -23,9 +20,6 @@ use super::{
     output::{Report, SnapshotView},
     store::CommonArgs,
 };
-
-/// The most snapshots that are described at a time. Those that an index stands in for take no request.
-const MAX_BATCH: usize = 4096;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -154,34 +148,19 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
     let listing = store.list().await?;
     let recipients = store.encryption().recipients().ok();
     let (mut snapshots, mut timelines) = (Vec::new(), Gathering::default());
-    let (mut indexes, mut stand_ins) = (Indexes::without_events(&store, listing.indexes), Vec::new());
-    for stored in listing.snapshots.iter().rev() {
-        stand_ins.push(indexes.vouch_for(stored).await);
-    }
-    let mut rest = listing
-        .snapshots
-        .iter()
-        .zip(stand_ins.into_iter().rev())
-        .peekable();
-    while rest.peek().is_some() {
-        let (mut reads, mut requests) = (Vec::new(), 0);
-        while let Some((stored, stand_in)) =
-            rest.next_if(|_| requests < MAX_CONCURRENT_REQUESTS && reads.len() < MAX_BATCH)
-        {
-            requests += usize::from(stand_in.is_none());
-            reads.push(ListedSnapshot::read(
-                &store,
-                stored,
-                stand_in,
-                recipients.as_deref(),
-            ));
-        }
+    let mut indexes = Indexes::without_events(&store, listing.indexes);
+    let mut newest_first = listing.snapshots.iter().rev();
+    while newest_first.len() > 0 {
+        let group = indexes.next_group(&mut newest_first).await.into_iter();
+        let reads = group
+            .map(|(stored, stand_in)| ListedSnapshot::read(&store, stored, stand_in, recipients.as_deref()));
         let (listed, named): (Vec<_>, Vec<_>) = join_all(reads).await.into_iter().unzip();
         snapshots.extend(listed);
         for timeline in named.into_iter().flatten() {
             timelines.add(timeline, ());
         }
     }
+    snapshots.reverse();
     let timelines = timelines.finish(&listing.records);
     let fulls = listing
         .snapshots

@@ -33,7 +33,10 @@ mod passed_over;
 pub(crate) mod tests;
 mod timelines;
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use etcd_storage::chain::SnapshotRef;
 use jiff::Timestamp;
@@ -188,6 +191,12 @@ impl Catalog {
 
     pub(crate) fn manifest(&self, index: usize) -> Option<&ReadManifest> {
         self.entries[index].manifest.as_ref()
+    }
+
+    /// The manifests that were read, by the keys of their snapshots.
+    pub(crate) fn into_manifests(self) -> HashMap<String, Arc<ReadManifest>> {
+        let read = |entry: Entry| Some((entry.stored.object.key, Arc::new(entry.manifest?)));
+        self.entries.into_iter().filter_map(read).collect()
     }
 
     pub(crate) fn add_manifest(&mut self, index: usize, manifest: ReadManifest) {

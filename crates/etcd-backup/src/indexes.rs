@@ -19,14 +19,18 @@ use etcd_storage::{
 use futures::future::join_all;
 use process_basics::error_chain;
 use snapstore::{SnapshotStore, StoredSnapshot, manifest::Manifest};
-use tokio::task::spawn_blocking;
+use tokio::{sync::Semaphore, task::spawn_blocking};
 use tracing::debug;
 
-use crate::snapshot::ReadManifest;
+use crate::snapshot::{MAX_CONCURRENT_REQUESTS, ReadManifest};
 
 /// The most indexes, and their bytes, that are read at a time.
 const MAX_BATCH: usize = 32;
 const MAX_BATCH_BYTES: u64 = 16 << 20;
+/// Each search takes a core and some MiB.
+const MAX_SEARCHES: usize = 4;
+/// The most snapshots in a [group](Indexes::next_group). A log ends after the group that completes it.
+const MAX_GROUP: usize = 1024;
 
 /// What an index says about a delta that changes no selected key.
 #[derive(Debug, Clone)]
@@ -46,6 +50,7 @@ pub struct Indexes<'a> {
     unread: Vec<StoredSnapshot>,
     /// Batches begin small, because many logs end after their first changes.
     batch: usize,
+    searches: Semaphore,
     /// By the name and the size of the delta.
     unaffected: HashMap<(String, u64), StandIn>,
 }
@@ -69,12 +74,30 @@ impl<'a> Indexes<'a> {
             selection,
             unread: listed,
             batch: 1,
+            searches: Semaphore::new(MAX_SEARCHES),
             unaffected: HashMap::new(),
         }
     }
 
+    /// Takes the next snapshots, each with its stand-in, until those without one are as many as can be requested at a time.
+    pub async fn next_group<'s>(
+        &mut self,
+        newest_first: impl Iterator<Item = &'s StoredSnapshot>,
+    ) -> Vec<(&'s StoredSnapshot, Option<StandIn>)> {
+        let (mut group, mut requests) = (Vec::new(), 0);
+        for stored in newest_first.take(MAX_GROUP) {
+            let stand_in = self.vouch_for(stored).await;
+            requests += usize::from(stand_in.is_none());
+            group.push((stored, stand_in));
+            if requests == MAX_CONCURRENT_REQUESTS {
+                break;
+            }
+        }
+        group
+    }
+
     /// `None` unless the delta is known to change no selected key.
-    pub async fn vouch_for(&mut self, delta: &StoredSnapshot) -> Option<StandIn> {
+    pub(crate) async fn vouch_for(&mut self, delta: &StoredSnapshot) -> Option<StandIn> {
         if !delta.name.is_packed {
             return None;
         }
@@ -139,6 +162,7 @@ impl<'a> Indexes<'a> {
             let content = decoder.open(Cursor::new(stored))?;
             unaffected(content, |key| selection.contains(key)).map_err(io::Error::other)
         };
+        let _permit = self.searches.acquire().await;
         Ok((manifest, spawn_blocking(search).await??))
     }
 }

@@ -26,6 +26,7 @@ use std::{
     sync::Arc,
 };
 
+use futures::future::join_all;
 use jiff::Timestamp;
 use process_basics::error_chain;
 use snapstore::{
@@ -41,7 +42,7 @@ use self::comparison::{KeyChanges, Span, compare};
 use crate::{
     delta::{DeltaPart, PARTS_AT_A_TIME, net_new_keys},
     indexes::Indexes,
-    snapshot::{ManifestError, checked_metadata},
+    snapshot::{MAX_CONCURRENT_REQUESTS, ManifestError, checked_metadata},
 };
 
 /// About so many old deltas are listed at a time, of at most so many chains.
@@ -144,20 +145,19 @@ impl KeyCountReader {
         store: &Arc<SnapshotStore>,
         listing: &Listing,
     ) -> Result<Vec<CountedFull>> {
-        let mut counted = Vec::new();
-        let fulls = listing
-            .snapshots
-            .iter()
-            .filter(|stored| stored.name.kind == SnapshotKind::Full);
-        for stored in fulls {
-            let metadata = self.metadata(store, stored).await?;
-            counted.push(CountedFull {
+        let is_full = |stored: &&StoredSnapshot| stored.name.kind == SnapshotKind::Full;
+        let fulls: Vec<_> = listing.snapshots.iter().filter(is_full).collect();
+        self.read_manifests(store, &fulls).await?;
+        let count = |stored: &StoredSnapshot| {
+            let metadata = self.fulls.get(&stored.name).cloned().unwrap_or_default();
+            CountedFull {
                 name: stored.name.clone(),
                 timeline: metadata.cluster_id,
                 keys: metadata.keys,
                 is_accepted: metadata.fewer_keys_accepted,
-            });
-        }
+            }
+        };
+        let mut counted: Vec<_> = fulls.into_iter().map(count).collect();
         // Without a timeline in the manifests, a restored cluster may have begun at a lower revision.
         if counted.iter().any(|full| full.timeline.is_none()) {
             counted.sort_by_key(|full| full.name.created_on);
@@ -165,26 +165,24 @@ impl KeyCountReader {
         Ok(counted)
     }
 
-    /// The metadata of a full snapshot. It is empty if there is no manifest, or if the manifest is rejected.
-    async fn metadata(
-        &mut self,
-        store: &Arc<SnapshotStore>,
-        stored: &StoredSnapshot,
-    ) -> Result<SnapshotMetadata> {
-        if let Some(metadata) = self.fulls.get(&stored.name) {
-            return Ok(metadata.clone());
+    /// Adds the metadata of full snapshots to the cache, unless their manifests are missing or rejected.
+    async fn read_manifests(&mut self, store: &Arc<SnapshotStore>, fulls: &[&StoredSnapshot]) -> Result<()> {
+        let mut unread = fulls.to_vec();
+        unread.retain(|stored| stored.has_manifest() && !self.fulls.contains_key(&stored.name));
+        for group in unread.chunks(MAX_CONCURRENT_REQUESTS) {
+            let reads: Vec<_> = group
+                .iter()
+                .map(|stored| checked_metadata(store, stored))
+                .collect();
+            for (stored, read) in group.iter().zip(join_all(reads).await) {
+                match read {
+                    Ok(Some(metadata)) => drop(self.fulls.insert(stored.name.clone(), metadata)),
+                    Err(ManifestError::Store(error)) if error.is_retryable() => return Err(error),
+                    Ok(None) | Err(_) => {}
+                }
+            }
         }
-        if !stored.has_manifest() {
-            return Ok(SnapshotMetadata::default());
-        }
-        let metadata = match checked_metadata(store, stored).await {
-            Err(ManifestError::Store(error)) if error.is_retryable() => return Err(error),
-            read => read.ok().flatten(),
-        };
-        if let Some(metadata) = &metadata {
-            self.fulls.insert(stored.name.clone(), metadata.clone());
-        }
-        Ok(metadata.unwrap_or_default())
+        Ok(())
     }
 
     /// Sums up the deltas within `span`. Where deltas overlap, each revision is counted once.

@@ -319,7 +319,7 @@ impl Selector {
             let (Scope::Namespace(wanted), Some(namespace)) = (&self.scope, &id.namespace) else {
                 return None;
             };
-            (wanted != namespace && is_near(wanted, namespace) && self.is_of_selected_kind(id))
+            (wanted != namespace && self.is_of_selected_kind(id) && is_near(wanted, namespace))
                 .then(|| format!("the namespace {namespace}"))
         })
     }

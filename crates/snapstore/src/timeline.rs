@@ -176,7 +176,7 @@ impl Timeline {
 
     /// Adds what else is known about the same timeline. Where two manifests name different Etcds, the newer one wins.
     fn merge(&mut self, mut other: Self) {
-        if other.until >= self.until {
+        if (other.until, &other.newest) >= (self.until, &self.newest) {
             std::mem::swap(self, &mut other);
         }
         self.lineage = Lineage::of(&self.id, [&self.lineage, &other.lineage]);

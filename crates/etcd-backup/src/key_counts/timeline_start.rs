@@ -131,7 +131,11 @@ impl KeyCountReader {
             return Ok(None);
         };
         // An unverified number can only cause a refusal, so it counts too. The signing key may have been replaced.
-        let is_verified = self.metadata(store, &full).await?.keys.is_some();
+        self.read_manifests(store, &[&full]).await?;
+        let is_verified = self
+            .fulls
+            .get(&full.name)
+            .is_some_and(|metadata| metadata.keys.is_some());
         let Some(keys) = manifests.timeline_of(&full.name).and_then(Timeline::keys) else {
             return Ok(None);
         };

@@ -7,7 +7,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-use std::{fmt, ops::RangeInclusive, sync::Arc};
+use std::{collections::HashMap, fmt, ops::RangeInclusive, sync::Arc};
 
 use etcd_storage::{
     assemble, chain,
@@ -21,18 +21,15 @@ use snapstore::{Listing, SnapshotKind, SnapshotStore, StoredSnapshot};
 use tokio::runtime::Handle;
 
 pub use self::steps::Span;
-use self::steps::{Clusters, Reading, Relevance, Step, Steps};
+use self::steps::{Clusters, Content, Reading, Step, Steps};
 use super::{Progress, Query};
 use crate::{
-    indexes::Indexes,
+    indexes::{Indexes, StandIn},
     restore::{
         Backups, ChainError, ReadManifest, Refusal, RestorePoint, RevisionRange, Rules, UnusableSnapshot,
     },
-    snapshot::{Downloads, MAX_CONCURRENT_REQUESTS},
+    snapshot::Downloads,
 };
-
-/// The most snapshots between two looks at whether the log is complete.
-const MAX_BATCH: usize = 1024;
 
 #[derive(Debug)]
 pub enum LogItem {
@@ -119,7 +116,11 @@ pub fn log<E: From<Refusal>>(
 ) -> Result<(), E> {
     let runtime = Handle::current();
     let is_named = matches!(rules.point, RestorePoint::Snapshot(_));
-    let (listing, clusters) = runtime.block_on(list_snapshots_and_clusters(store, rules, span))?;
+    let Survey {
+        listing,
+        clusters,
+        manifests,
+    } = runtime.block_on(survey(store, rules, span))?;
     let snapshots = span.newest_first(listing.snapshots);
     let mut indexes = Indexes::new(store, query.options.selection.clone(), listing.indexes);
     clusters.others().try_for_each(|note| each(LogItem::Note(note)))?;
@@ -138,7 +139,11 @@ pub fn log<E: From<Refusal>>(
             .filter(|stored| clusters.may_have(age, stored))
             .peekable();
         while candidates.peek().is_some() {
-            runtime.block_on(add_batch(store, &mut candidates, &mut indexes, &mut steps))?;
+            let group = runtime.block_on(indexes.next_group(&mut candidates)).into_iter();
+            let looks = group.map(|(stored, stand_in)| look_at(store, stored, stand_in, &manifests));
+            for (stored, manifest, content) in runtime.block_on(try_join_all(looks))? {
+                steps.add(stored, &manifest, content);
+            }
             reader.run(&steps.take_steps())?;
             if steps.is_complete() {
                 return Ok(());
@@ -152,40 +157,37 @@ pub fn log<E: From<Refusal>>(
     Ok(())
 }
 
-/// Adds the next candidates to `steps`, up to as many as can have their manifests read at a time.
-async fn add_batch(
+/// Finds out what the steps have to know about a snapshot, with at most one request unless the snapshot is damaged.
+async fn look_at<'s>(
     store: &SnapshotStore,
-    candidates: impl Iterator<Item = &StoredSnapshot>,
-    indexes: &mut Indexes<'_>,
-    steps: &mut Steps<'_>,
-) -> Result<(), Refusal> {
-    let (mut batch, mut reads) = (Vec::new(), Vec::new());
-    for stored in candidates.take(MAX_BATCH) {
-        let stand_in = indexes.vouch_for(stored).await;
-        if stand_in.is_none() {
-            reads.push(ReadManifest::read(store, stored));
-        }
-        batch.push((stored, stand_in));
-        if reads.len() == MAX_CONCURRENT_REQUESTS {
-            break;
-        }
+    stored: &'s StoredSnapshot,
+    stand_in: Option<StandIn>,
+    manifests: &HashMap<String, Arc<ReadManifest>>,
+) -> Result<(&'s StoredSnapshot, Arc<ReadManifest>, Content), Refusal> {
+    if let Some(stand_in) = stand_in {
+        return Ok((stored, stand_in.manifest, Content::Unaffected));
     }
-    let mut manifests = try_join_all(reads).await?.into_iter();
-    for (stored, stand_in) in batch {
-        if let Some(stand_in) = stand_in {
-            steps.add(stored, &stand_in.manifest, Relevance::Unaffected);
-        } else if let Some(manifest) = manifests.next() {
-            steps.add(stored, &manifest, Relevance::Unknown);
-        }
+    if let Some(manifest) = manifests.get(&stored.object.key) {
+        return Ok((stored, Arc::clone(manifest), Content::InStore));
     }
-    Ok(())
+    let (manifest, content) = match store.read_if_small(stored).await {
+        Ok(Some((manifest, bytes))) => (ReadManifest::Unsigned(manifest), Content::Fetched(bytes)),
+        Err(error) if error.is_retryable() => return Err(error.into()),
+        // The separate reads tell a rejected manifest from damaged content, as the notes of a log have to.
+        Ok(None) | Err(_) => (ReadManifest::read(store, stored).await?, Content::InStore),
+    };
+    Ok((stored, Arc::new(manifest), content))
 }
 
-async fn list_snapshots_and_clusters(
-    store: &Arc<SnapshotStore>,
-    rules: Rules,
-    span: Span,
-) -> Result<(Listing, Clusters), Refusal> {
+/// What a log knows about a store before it reads any change.
+struct Survey {
+    listing: Listing,
+    clusters: Clusters,
+    /// Those that the choice of the timeline has needed, by the keys of their snapshots.
+    manifests: HashMap<String, Arc<ReadManifest>>,
+}
+
+async fn survey(store: &Arc<SnapshotStore>, rules: Rules, span: Span) -> Result<Survey, Refusal> {
     if let RestoreTarget::Time(since) = span.since
         && since > Timestamp::now()
     {
@@ -202,7 +204,11 @@ async fn list_snapshots_and_clusters(
             passed_over: Vec::new(),
         });
     }
-    Ok((listing, Clusters::new(backups.timelines(), chosen.as_deref())))
+    Ok(Survey {
+        listing,
+        clusters: Clusters::new(backups.timelines(), chosen.as_deref()),
+        manifests: backups.catalog.into_manifests(),
+    })
 }
 
 /// Carries out the steps of a timeline.
@@ -239,13 +245,11 @@ impl<E: From<Refusal>> Reader<'_, E> {
     /// Downloads `deltas` concurrently, reads them in order, and leaves the vector empty.
     fn read_deltas(&mut self, deltas: &mut Vec<&Reading>) -> Result<(), E> {
         let (downloads, options) = (Downloads::start(self.store), &self.query.options);
-        let needed = deltas
-            .iter()
-            .filter(|delta| delta.relevance == Relevance::Unknown);
+        let needed = deltas.iter().filter(|delta| delta.content != Content::Unaffected);
         let objects: Vec<_> = needed.map(|delta| delta.object(&downloads)).collect();
         read_ahead(&objects.iter().collect::<Vec<_>>(), |readers| {
             deltas.drain(..).try_for_each(|delta| {
-                if delta.relevance == Relevance::Unknown
+                if delta.content != Content::Unaffected
                     && let Some((object, reader)) = readers.next()
                 {
                     self.read(delta, |wanted, progress| {

@@ -44,7 +44,7 @@ const WIDENING: usize = 2;
 pub struct Backups {
     pub(super) store: Arc<SnapshotStore>,
     pub(super) rules: Rules,
-    pub(super) catalog: Catalog,
+    pub(crate) catalog: Catalog,
     omitted: Omitted,
     /// Of the last listing, see [`snapstore::Extent::margin`].
     margin: usize,

@@ -13,7 +13,9 @@ use std::{
 use bytes::{Buf as _, Bytes};
 use etcd_storage::compression::Compression;
 use futures::TryStreamExt as _;
-use snapstore::{Error, ErrorKind, Hasher, Object, SnapshotStore, StoredSnapshot, manifest::Manifest};
+use snapstore::{
+    ContentDecoder, Error, ErrorKind, Hasher, Object, SnapshotStore, StoredSnapshot, manifest::Manifest,
+};
 use tokio::{
     runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
@@ -93,12 +95,22 @@ impl Downloads {
                     remaining: size,
                     check: manifest.clone().map(|manifest| (manifest, Hasher::default())),
                 };
-                let decoder = decoder.clone();
-                Ok(Box::new(LazyReader {
-                    open: Some(move || decoder.open(download)),
-                    reader: None,
-                }))
+                Ok(open_lazily(decoder.clone(), download))
             }),
+        }
+    }
+
+    /// Like [`Self::object`], for a snapshot whose stored `bytes` were downloaded and checked before.
+    pub(crate) fn fetched(
+        &self,
+        stored: &StoredSnapshot,
+        manifest: Option<Manifest>,
+        bytes: Bytes,
+    ) -> etcd_storage::object::Object {
+        let decoder = self.store.decoder(&stored.name, manifest.as_ref());
+        etcd_storage::object::Object {
+            open: Box::new(move || Ok(open_lazily(decoder.clone(), bytes.clone().reader()))),
+            ..self.object(stored, manifest)
         }
     }
 }
@@ -217,6 +229,13 @@ impl Read for Download {
             }
         }
     }
+}
+
+fn open_lazily(decoder: ContentDecoder, stored: impl Read + Send + 'static) -> Box<dyn Read + Send> {
+    Box::new(LazyReader {
+        open: Some(move || decoder.open(stored)),
+        reader: None,
+    })
 }
 
 /// Calls `open` at the first read: a decoder waits for the first bytes, and opening an object must not.

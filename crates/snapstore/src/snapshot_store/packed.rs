@@ -24,7 +24,7 @@ const USUAL_TRAILER_SIZE: u64 = 4 << 10;
 /// A larger object isn't read as an index. The keys in an index take half as much before their compression.
 const MAX_INDEX_SIZE: u64 = 24 << 20;
 
-/// A check reads a smaller delta into memory, which saves the request for its trailer.
+/// A smaller delta may be read into memory, which saves the request for its trailer.
 const MAX_BUFFERED_SIZE: u64 = 256 << 10;
 
 impl SnapshotStore {
@@ -48,10 +48,19 @@ impl SnapshotStore {
         self.read_packed(index).await
     }
 
+    /// Reads a small packed delta with one request, and returns its stored content. Fails unless the manifest is accepted, and
+    /// matches that content. For any other snapshot, returns `None` without a request.
+    pub async fn read_if_small(&self, snapshot: &StoredSnapshot) -> Result<Option<(Manifest, Bytes)>> {
+        if !snapshot.name.is_packed || snapshot.object.size > MAX_BUFFERED_SIZE {
+            return Ok(None);
+        }
+        self.read_packed(snapshot).await.map(Some)
+    }
+
     /// Fails unless a snapshot has a manifest that is accepted, and the content that the manifest describes. Needs no encryption key.
     pub(crate) async fn check_against_manifest(&self, snapshot: &StoredSnapshot) -> Result<()> {
-        if snapshot.name.is_packed && snapshot.object.size <= MAX_BUFFERED_SIZE {
-            return self.read_packed(snapshot).await.map(drop);
+        if self.read_if_small(snapshot).await?.is_some() {
+            return Ok(());
         }
         let manifest = self.accepted(snapshot, self.envelope(snapshot).await?.as_deref())?;
         manifest.check(&self.content_digest(snapshot).await?)

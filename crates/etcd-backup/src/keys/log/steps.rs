@@ -18,6 +18,7 @@
 
 use std::{cmp::Reverse, mem};
 
+use bytes::Bytes;
 use etcd_storage::{
     keys::LogEntry,
     object::{Object, RestoreTarget},
@@ -211,16 +212,18 @@ pub(super) enum Step {
     Note(Note),
 }
 
-/// Whether a snapshot has changes of the selected keys.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Relevance {
-    Unknown,
-    /// An index says that it has none.
+/// Where the changes of a snapshot come from.
+#[derive(PartialEq, Eq)]
+pub(super) enum Content {
+    InStore,
+    /// These stored bytes came with the manifest, and match it.
+    Fetched(Bytes),
+    /// An index says that the snapshot changes no selected key.
     Unaffected,
 }
 
 pub(super) struct Reading {
-    pub(super) relevance: Relevance,
+    pub(super) content: Content,
     pub(super) snapshot: PlannedSnapshot,
     pub(super) revisions: RevisionRange,
     /// Whether the cluster has no snapshot before these revisions.
@@ -229,7 +232,11 @@ pub(super) struct Reading {
 
 impl Reading {
     pub(super) fn object(&self, downloads: &Downloads) -> Object {
-        downloads.object(&self.snapshot.stored, self.snapshot.manifest.clone())
+        let PlannedSnapshot { stored, manifest } = &self.snapshot;
+        match &self.content {
+            Content::Fetched(bytes) => downloads.fetched(stored, manifest.clone(), bytes.clone()),
+            Content::InStore | Content::Unaffected => downloads.object(stored, manifest.clone()),
+        }
     }
 }
 
@@ -259,7 +266,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    pub(super) fn add(&mut self, stored: &StoredSnapshot, manifest: &ReadManifest, relevance: Relevance) {
+    pub(super) fn add(&mut self, stored: &StoredSnapshot, manifest: &ReadManifest, content: Content) {
         let (name, claimed) = (&stored.name, manifest.claimed());
         let cluster = claimed.and_then(|metadata| metadata.cluster_id.as_deref());
         if self.is_complete || !self.clusters.has(self.age, stored, cluster) {
@@ -294,7 +301,7 @@ impl<'a> Steps<'a> {
         } else if let Some(revisions) = self.span.clamp(name.start_revision, next) {
             self.next = Some(name.start_revision - 1);
             self.pending.push(Step::Read(Box::new(Reading {
-                relevance,
+                content,
                 snapshot,
                 revisions,
                 is_oldest: false,
@@ -321,7 +328,7 @@ impl<'a> Steps<'a> {
     fn fill(&mut self, from: i64, to: i64, is_oldest: bool) {
         let step = |revisions| match self.full.clone() {
             Some(snapshot) => Step::Read(Box::new(Reading {
-                relevance: Relevance::Unknown,
+                content: Content::InStore,
                 snapshot,
                 revisions,
                 is_oldest,

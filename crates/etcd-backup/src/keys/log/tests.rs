@@ -156,3 +156,27 @@ fn deltas_are_skipped_unless_the_index_lacks_a_required_signature() {
         );
     }
 }
+
+/// Without an index, the manifest and the content of a small delta come with one request.
+#[test]
+fn a_flipped_bit_in_a_small_delta_costs_only_its_changes() {
+    let (runtime, folder) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let store = open(folder.path(), &Signing::default());
+    runtime.block_on(store_history(&store, &store, &[b"a"; 3].map(Vec::from)));
+    files(folder.path(), "Index-")
+        .iter()
+        .try_for_each(fs::remove_file)
+        .unwrap();
+    let delta = &files(folder.path(), "Incr-")[1];
+    for byte in (0..fs::read(delta).unwrap().len()).step_by(7) {
+        flip_bit(delta, 8 * byte);
+        let items = items(&runtime, &store, Selection::Key(b"/a".into()), Span::default());
+        let count = |text| items.iter().filter(|item| item.starts_with(text)).count();
+        assert_eq!(
+            (count("Change"), count("Note(Unusable")),
+            (2, 1),
+            "{byte}: {items:#?}"
+        );
+        flip_bit(delta, 8 * byte);
+    }
+}
