@@ -2,7 +2,10 @@
 
 mod timelines;
 
-use std::io::{self, Write};
+use std::{
+    io::{self, Write},
+    sync::Arc,
+};
 
 use etcd_backup::indexes::{Indexes, StandIn};
 use futures::future::join_all;
@@ -144,16 +147,21 @@ struct UnknownObject {
 }
 
 pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
-    let store = args.common.store.open()?;
+    let report = describe(&args.common.store.open()?).await?;
+    args.common.output.print(&report)?;
+    Ok(Exit::Done)
+}
+
+async fn describe(store: &Arc<SnapshotStore>) -> Result<ListReport, CliError> {
     let listing = store.list().await?;
     let recipients = store.encryption().recipients().ok();
     let (mut snapshots, mut timelines) = (Vec::new(), Gathering::default());
-    let mut indexes = Indexes::without_events(&store, listing.indexes);
+    let mut indexes = Indexes::without_events(store, listing.indexes);
     let mut newest_first = listing.snapshots.iter().rev();
     while newest_first.len() > 0 {
         let group = indexes.next_group(&mut newest_first).await.into_iter();
         let reads = group
-            .map(|(stored, stand_in)| ListedSnapshot::read(&store, stored, stand_in, recipients.as_deref()));
+            .map(|(stored, stand_in)| ListedSnapshot::read(store, stored, stand_in, recipients.as_deref()));
         let (listed, named): (Vec<_>, Vec<_>) = join_all(reads).await.into_iter().unzip();
         snapshots.extend(listed);
         for timeline in named.into_iter().flatten() {
@@ -184,15 +192,14 @@ pub(super) async fn run(args: Args) -> Result<Exit, CliError> {
         size: unknown.object.size,
         reason: unknown.reason.to_string(),
     });
-    args.common.output.print(&ListReport {
+    Ok(ListReport {
         store: store.location().to_owned(),
         timelines,
         snapshots,
         chunks: chunks.collect(),
         orphans: orphans.collect(),
         unknown: unknown.collect(),
-    })?;
-    Ok(Exit::Done)
+    })
 }
 
 impl Report for ListReport {

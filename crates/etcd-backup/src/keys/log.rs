@@ -7,7 +7,12 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::HashMap, fmt, ops::RangeInclusive, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    fmt,
+    ops::RangeInclusive,
+    sync::Arc,
+};
 
 use etcd_storage::{
     assemble, chain,
@@ -17,7 +22,7 @@ use etcd_storage::{
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use serde::Serialize;
-use snapstore::{Listing, SnapshotKind, SnapshotStore, StoredSnapshot};
+use snapstore::{Extent, Listing, Omitted, SnapshotKind, SnapshotStore, StoredSnapshot, Timelines};
 use tokio::runtime::Handle;
 
 pub use self::steps::Span;
@@ -194,7 +199,8 @@ async fn survey(store: &Arc<SnapshotStore>, rules: Rules, span: Span) -> Result<
         return Err(Refusal::Future(since));
     }
     let listing = store.list_excerpt(&span.extent()).await?;
-    let mut backups = Backups::of_listing(store, listing.clone(), rules).await?;
+    let ends = ends_of_timelines(store, listing.clone(), &rules).await?;
+    let mut backups = Backups::of_listing(store, ends, rules).await?;
     let chosen = backups.chosen_timeline().await?;
     if listing.snapshots.is_empty() {
         // The planner's refusal names the objects that were passed over, so it is the better error.
@@ -209,6 +215,28 @@ async fn survey(store: &Arc<SnapshotStore>, rules: Rules, span: Span) -> Result<
         clusters: Clusters::new(backups.timelines(), chosen.as_deref()),
         manifests: backups.catalog.into_manifests(),
     })
+}
+
+/// The `listing` without the deltas that a restore wouldn't list. To choose among several timelines, [`Backups`] reads the manifest of each
+/// listed delta, which for a week would cost more than the indexes save.
+async fn ends_of_timelines(
+    store: &SnapshotStore,
+    mut listing: Listing,
+    rules: &Rules,
+) -> Result<Listing, Refusal> {
+    if listing.omitted == Omitted::default() {
+        return Ok(listing);
+    }
+    let extent = Extent {
+        timelines: Timelines::All,
+        ..rules.extent()
+    };
+    let of_restore = store.list_excerpt(&extent).await?.snapshots;
+    let names: HashSet<_> = of_restore.iter().map(|stored| &stored.name).collect();
+    listing
+        .snapshots
+        .retain(|stored| stored.name.kind == SnapshotKind::Full || names.contains(&stored.name));
+    Ok(listing)
 }
 
 /// Carries out the steps of a timeline.

@@ -12,7 +12,7 @@ use etcd_storage::{
 };
 use proptest::{collection::vec, prelude::*, test_runner::RngSeed};
 use snapstore::{
-    Body, Provider, SnapshotName, StoreConfig,
+    Body, MIN_REVISION_BUMP, Provider, SnapshotName, StoreConfig,
     manifest::{Signing, SnapshotMetadata},
 };
 use tokio::runtime::Runtime;
@@ -179,4 +179,45 @@ fn a_flipped_bit_in_a_small_delta_costs_only_its_changes() {
         );
         flip_bit(delta, 8 * byte);
     }
+}
+
+#[tokio::test]
+async fn a_second_timeline_costs_no_request_for_each_old_delta() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path(), &Signing::default());
+    let time = |revision| Timestamp::from_second(1000 + revision).unwrap();
+    for revision in 1..=1200 {
+        let name = match revision % 50 {
+            1 => SnapshotName::full(revision, time(revision), Compression::Zstd),
+            _ => SnapshotName::packed_delta(revision, revision, time(revision)),
+        };
+        store.put(&name, body(vec![0; 100])).await.unwrap();
+    }
+    let restored = SnapshotName::full(2 * MIN_REVISION_BUMP, time(2000), Compression::Zstd);
+    let of_restored = || SnapshotMetadata {
+        cluster_id: Some("b2".to_owned()),
+        ..SnapshotMetadata::default()
+    };
+    store
+        .put(
+            &restored,
+            Body::from_bytes(vec![0; 100]).with_metadata(of_restored),
+        )
+        .await
+        .unwrap();
+
+    let rules = Rules {
+        timeline: Some("a1".to_owned()),
+        ..Rules::default()
+    };
+    let found = survey(&store, rules, Span::default()).await.unwrap();
+    assert_eq!(
+        (found.listing.snapshots.len(), found.clusters.others().count()),
+        (1201, 1)
+    );
+    assert!(
+        found.manifests.len() < 200,
+        "{} manifests were read",
+        found.manifests.len()
+    );
 }
