@@ -13,8 +13,33 @@ need_root
 CHECKOUT=$(realpath "$HERE/../..")
 PATH=$(program_folder):$PATH
 
+define_monitoring() { # define_monitoring KIND: a CRD of the Prometheus Operator, without its schema
+  kubectl apply -f - <<YAML
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: ${1,,}s.monitoring.coreos.com}
+spec:
+  group: monitoring.coreos.com
+  names: {kind: $1, plural: ${1,,}s}
+  scope: Namespaced
+  versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
+YAML
+  kubectl wait --for condition=Established "crd/${1,,}s.monitoring.coreos.com"
+}
+
+# The name in etcd's certificate only resolves in pods, so this client can't check it.
+application_reads() { # application_reads NAMESPACE: with the Secret of the EtcdUser
+  local name address
+  address=$(kubectl -n "$1" get service main-client -o jsonpath='{.spec.clusterIP}')
+  for name in username password tls.crt tls.key; do
+    kubectl -n "$1" get secret stock-etcd-user -o json | jq -j ".data[\"$name\"] | @base64d" >$name
+  done
+  etcdctl --endpoints "https://$address:2379" --insecure-skip-tls-verify --cert tls.crt --key tls.key --user "$(<username):$(<password)" \
+    --dial-timeout 30s --command-timeout 30s get /stock/apples | grep -x 12
+}
+
 go_to_production() {
-  local PAGE=production first=$STATE/stores/s3 second=$STATE/stores/other-s3
+  local PAGE=production kind first=$STATE/stores/s3 second=$STATE/stores/other-s3
   local endpoint bucket=backups credentials=$first/secret second_endpoint second_bucket=backups second_credentials=$second/secret
   endpoint=$(<"$first/endpoint") second_endpoint=$(<"$second/endpoint")
   follow age-keygen
@@ -25,19 +50,24 @@ go_to_production() {
   shows 'backups prove'
   follow '.data.endpoints'
   shows '.data.endpoints'
+  application_reads prod
+  for kind in PodMonitor PrometheusRule; do define_monitoring $kind; done
+  follow 'helm upgrade' "s|deploy/helm|$CHECKOUT/&|"
+  kubectl get prometheusrules -A -o yaml | grep 'alert: EtcdUnavailable'
   follow main-kit.json
   [[ $(block main-kit.json) == "$(PAGE=lost-cluster block main-kit.json)" ]] || die "the guides save different kits"
   retry 120 druidctl status prod/main
 }
 
-bring_back() { # bring_back NAMESPACE TEXT: with the manifest of the block that has this text
-  eval "$(block 'ns=prod' | sed "s/ns=prod/ns=$1/")"
-  follow "$2"
-  follow 'apply -f main.json'
-  shows 'apply -f main.json'
+bring_back() { # bring_back NAMESPACE KIT TEXT: with the new kit of the block that has this text
+  follow ns=prod "s/ns=prod/ns=$1/; s/main-kit.json/$2/"
+  follow "$3"
+  follow 'apply -f'
+  shows 'apply -f'
   restored_until=$(grep -oE '[0-9-]{10}T[0-9:]{8}Z' "$PRINTED")
   follow 'get /stock/'
   shows 'get /stock/'
+  application_reads "$1"
 }
 
 second_store_has() { # second_store_has KEY
@@ -55,7 +85,7 @@ replace_cluster() {
 }
 
 lost-cluster() {
-  local PAGE=lost-cluster restored_until ns
+  local PAGE=lost-cluster restored_until ns new_kit
   # The guide's prefix has to be free.
   "$HERE/stores.sh" down s3 other-s3
   "$HERE/stores.sh" up s3 other-s3
@@ -63,7 +93,7 @@ lost-cluster() {
   druidctl etcdctl prod/main -- user add own:secret
 
   say "a rehearsal, in which the old cluster is alive"
-  bring_back rehearsal '{store: .backup.store}'
+  bring_back rehearsal main-kit.json '{store: .backup.store}'
   druidctl etcdctl prod/main -- put /stock/pears 7
   druidctl status prod/main
   follow 'druidctl hibernate' <<<y
@@ -78,14 +108,21 @@ lost-cluster() {
   say "the loss"
   replace_cluster
   mkdir kit && mv main-kit.json kit && cd kit
-  bring_back prod '{store: .backup.store}'
+  bring_back prod main-kit.json '{store: .backup.store}'
   grep -q plums "$PRINTED" || die "the newest key is missing"
   druidctl etcdctl prod/main -- user list | grep -x own
+  druidctl etcdctl prod/main -- put /stock/figs 5
+  druidctl snapshot prod/main --wait
+  kubectl delete namespace prod
+
+  say "a second loss"
+  bring_back prod "$new_kit" '{store: .backup.store}'
+  grep -q figs "$PRINTED" || die "the key from between the losses is missing"
   kubectl delete namespace prod
 
   say "the loss of the first bucket too"
   "$HERE/stores.sh" down s3
-  bring_back prod '{store: .backup.secondary.store}'
+  bring_back prod main-kit.json '{store: .backup.secondary.store}'
   grep -q pears "$PRINTED" || die "the second store's newest key is missing"
   kubectl delete namespace prod
   "$HERE/stores.sh" up s3
@@ -113,7 +150,7 @@ YAML
     --service-account-key-file accounts.key --service-account-signing-key-file accounts.key &>apiserver.log &
   in_shoot kubectl config set-cluster c --server https://127.0.0.1:26443 --insecure-skip-tls-verify
   in_shoot kubectl config set-credentials u --token admin
-  in_shoot kubectl config set-context c --cluster c --user u && in_shoot kubectl config use-context c
+  in_shoot kubectl config set-context other --cluster c --user u && in_shoot kubectl config use-context other
   retry 180 in_shoot kubectl get --raw /readyz
   "${CONTROLLER_MANAGER[@]}" --kubeconfig shoot.kubeconfig --secure-port 0 --service-account-private-key-file accounts.key &>controller-manager.log &
 }
@@ -139,7 +176,11 @@ undelete() {
   follow 'restore namespace' <<<y
   retry 90 has_pod
   [[ $(uids deployments,replicasets) == "$before" ]] || die "the objects have other UIDs"
+  rescue_a_claim
+  undo_a_change
+}
 
+rescue_a_claim() {
   in_shoot kubectl -n shop apply -f - <<YAML
 {apiVersion: v1, kind: PersistentVolume, metadata: {name: volume}, spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], hostPath: {path: /none}}}
 ---
@@ -160,10 +201,29 @@ YAML
   shows 'get pvc data'
 }
 
+password() { in_shoot kubectl -n shop get secret db -o json | jq -r '.data.password | @base64d'; }
+diff_has() { objects diff secret/db --in shop --from "$revision" 2>&1 | grep "$1"; }
+
+undo_a_change() {
+  local revision
+  revision=$(in_shoot kubectl -n shop create secret generic db --from-literal password=old -o jsonpath='{.metadata.resourceVersion}')
+  in_shoot kubectl -n shop patch secret db -p '{"stringData": {"password": "new"}}'
+  retry 90 diff_has changed
+  follow 'objects diff' "s/4710/$revision/"
+  shows 'objects diff'
+  follow --overwrite "s/4710/$revision/" <<<main
+  [[ $(password) == old ]] || die "the change wasn't undone"
+  retry 90 diff_has 'no selected object differs'
+
+  in_shoot kubectl -n shop delete secret db
+  KUBECONFIG=$KUBECONFIG:$PWD/shoot.kubeconfig follow '--context other' "s/1h ago/rev:$revision/"
+  [[ $(password) == old ]] || die "the Secret wasn't copied"
+}
+
 (($#)) || set -- undelete lost-cluster
 for part; do
   folder=$(mktemp -d)
-  (cd "$folder"; PRINTED=$folder/printed; "$part")
+  (cd "$folder"; "$part")
   rm -rf "$folder"
   say "$part works"
 done

@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # Runs the code blocks of a guide. Sourced after cluster/lib.sh. PAGE is the guide's name in docs/usage.
 
+PRINTED=printed.txt # in the working directory: the output of the last block
+
 # block TEXT [OFFSET]: the first code block that has this text, or the one so many blocks later, without its indentation
 block() {
   awk -v text="$1" -v offset="${2:-0}" '
@@ -12,9 +14,9 @@ block() {
     END { exit !printed }' "$HERE/../../docs/usage/$PAGE.md" || die "$PAGE.md has no block with $1"
 }
 
-follow() { # follow TEXT: runs that block in this shell
+follow() { # follow TEXT [SED_SCRIPT]: runs that block in this shell, with the values that the script puts in
   local code
-  code=$(block "$1")
+  code=$(block "$1" | sed "${2:-}")
   printf '$ %s\n' "$code"
   eval "$code" &> >(tee "$PRINTED")
   wait $!
