@@ -18,6 +18,7 @@ pub mod etcd_server;
 pub mod eventually;
 pub mod fake_api;
 pub mod fake_stewards;
+pub mod helps;
 pub mod idle;
 pub mod judges;
 pub mod kube_api;

@@ -5,10 +5,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use testkit::{machine::built_binary, steps::expect_error};
 
-use crate::{
-    flags,
-    pages::{check_generated, manual},
-};
+use crate::pages::{check_generated, manual};
 
 /// The help of a program, or of its command that the further words name.
 fn help(words: &[&str]) -> Result<String> {
@@ -57,7 +54,7 @@ fn reference_is_up_to_date() -> Result<()> {
     let mut page =
         "# Commands and flags\n\nThe other controllers have the flags of the etcd-controller.\n".to_owned();
     for program in ["etcd-steward", "etcd-launcher", "etcd-controller"] {
-        page.push_str(&flags::describe(&helps(&[program])?)?);
+        page.push_str(&testkit::helps::describe(&helps(&[program])?)?);
     }
     check_generated("commands", "the programs' help", &page)
 }

@@ -3,7 +3,6 @@
 
 mod commands;
 mod configuration;
-mod flags;
 mod links;
 mod names;
 mod pages;

@@ -18,19 +18,20 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
     )
 }
 
-fn describe(parent: &clap::Command, path: &str, page: &mut String) {
+/// Adds the name and the help of each command below `parent`.
+fn add_helps(parent: &clap::Command, path: &str, helps: &mut Vec<(String, String)>) {
     for command in parent
         .get_subcommands()
         .filter(|command| !command.is_hide_set() && command.get_name() != "help")
     {
         let path = format!("{path} {}", command.get_name());
         if command.has_subcommands() {
-            describe(command, &path, page);
+            add_helps(command, &path, helps);
         } else {
-            let help = command.clone().render_help().to_string();
+            let help = command.clone().next_line_help(true).render_help().to_string();
             // The flags that all commands have are at the top of the page.
             let own = help.split("\nCluster:").next().unwrap();
-            writeln!(page, "\n## {path}\n\n```text\n{}\n```", own.trim_end()).unwrap();
+            helps.push((path, own.to_owned()));
         }
     }
 }
@@ -39,12 +40,14 @@ fn describe(parent: &clap::Command, path: &str, page: &mut String) {
 #[test]
 fn reference_is_up_to_date() {
     let mut page = format!(
-        "# Commands of druidctl\n\n<!-- Generated from crates/druidctl by `just generate`. Don't edit. -->\n\n```text\n{}```\n",
+        "# Commands of druidctl\n\n<!-- Generated from crates/druidctl by `just generate`. Don't edit. -->\n\n```text\n{}```\n\n## Commands\n",
         Cli::command().render_help()
     );
     let mut root = Cli::command();
     root.build();
-    describe(&root, "druidctl", &mut page);
+    let mut helps = Vec::new();
+    add_helps(&root, "druidctl", &mut helps);
+    page.push_str(&testkit::helps::describe(&helps).unwrap());
     page.push_str("\n## Screens of status\n\nThese show sample objects, in a terminal of 100 by 30.\n");
     for (title, cluster) in examples() {
         writeln!(page, "\n### {title}\n\n```text\n{}```", screen_of(&cluster)).unwrap();

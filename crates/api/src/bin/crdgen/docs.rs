@@ -25,7 +25,7 @@ keeps the field unset.
 
 pub(crate) fn render() -> Result<String> {
     let mut page = HEAD.to_owned();
-    let mut seen = BTreeMap::new();
+    let (mut seen, mut rows) = (BTreeMap::new(), BTreeMap::new());
     for crd in api::crd::all() {
         let version = crd.spec.versions.first().context("a CRD has no version")?;
         let schema = version
@@ -34,7 +34,7 @@ pub(crate) fn render() -> Result<String> {
             .and_then(|schema| schema.open_api_v3_schema.as_ref());
         let schema = schema.context("a CRD has no schema")?;
         page.push_str(&kind(&crd, version, schema));
-        page.push_str(&sections(&crd.spec.names.kind, schema, &mut seen)?);
+        page.push_str(&sections(&crd.spec.names.kind, schema, &mut seen, &mut rows)?);
     }
     Ok(page)
 }
@@ -84,8 +84,14 @@ fn kind(
     text
 }
 
-/// The tables of all objects below a kind, breadth first. What has been written before is linked to.
-fn sections(kind: &str, root: &JSONSchemaProps, seen: &mut BTreeMap<String, String>) -> Result<String> {
+/// The tables of all objects below a kind, breadth first. What has been written before is linked to: `seen` has the title
+/// of each object's table, and `rows` that of the first table with each line.
+fn sections(
+    kind: &str,
+    root: &JSONSchemaProps,
+    seen: &mut BTreeMap<String, String>,
+    rows: &mut BTreeMap<String, String>,
+) -> Result<String> {
     let mut text = String::new();
     let mut queue: VecDeque<(String, &JSONSchemaProps)> =
         fields(root).map(|(name, s)| (name.clone(), s)).collect();
@@ -115,14 +121,24 @@ fn sections(kind: &str, root: &JSONSchemaProps, seen: &mut BTreeMap<String, Stri
                 seen.insert(identity(inner)?, format!("{kind} {child}"));
             }
             let target = known.unwrap_or_else(|| format!("{kind} {child}"));
-            text.push_str(&row(schema, name, field, &target));
+            let (head, details) = row(schema, name, field, &target);
+            let first = rows
+                .entry(format!("{head}{details}"))
+                .or_insert_with(|| title.clone());
+            let reference = format!(" | As in [{first}](#{}).", anchor(first));
+            let is_repeated = *first != title && reference.len() < details.len();
+            let _ = writeln!(
+                text,
+                "| {head} | {} |",
+                if is_repeated { reference } else { details }
+            );
         }
     }
     Ok(text)
 }
 
-/// A line of an object's table.
-fn row(parent: &JSONSchemaProps, name: &str, field: &JSONSchemaProps, target: &str) -> String {
+/// The cells of a line in an object's table: the name and the type, and then the constraints and the meaning.
+fn row(parent: &JSONSchemaProps, name: &str, field: &JSONSchemaProps, target: &str) -> (String, String) {
     let required = parent.required.iter().flatten().any(|required| required == name);
     let star = if required { " `*`" } else { "" };
     let mut meaning = prose(field.description.as_deref().unwrap_or_default())
@@ -136,10 +152,8 @@ fn row(parent: &JSONSchemaProps, name: &str, field: &JSONSchemaProps, target: &s
         let _ = write!(meaning, " Default: `{}`.", default.0);
     }
     let constraints = constraints(field).join("; ");
-    format!(
-        "| `{name}`{star} | {} | {constraints} | {meaning} |\n",
-        type_name(field, target)
-    )
+    let head = format!("`{name}`{star} | {}", type_name(field, target));
+    (head, format!("{constraints} | {meaning}"))
 }
 
 /// A field's type; objects link to their own table.

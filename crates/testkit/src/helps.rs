@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Write as _};
 use anyhow::Result;
 
 /// A section for each command in `helps`, which has their names and helps, and one for the shared flags.
-pub(crate) fn describe(helps: &[(String, String)]) -> Result<String> {
+pub fn describe(helps: &[(String, String)]) -> Result<String> {
     let helps: Vec<_> = helps.iter().map(|(name, help)| (name, parts(help))).collect();
     let shared = shared_flags(helps.iter().flat_map(|(_, parts)| parts));
     let is_shared = |part: &&String| flag(part).and_then(|name| shared.get(name)) == Some(&part.trim_end());
