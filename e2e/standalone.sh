@@ -120,7 +120,7 @@ kubeadm() {
   # This answer makes a client list again. With a lower revision, its watch would hang, or miss the objects that are back.
   kubectl get --raw "/api/v1/configmaps?watch=1&timeoutSeconds=5&resourceVersion=$version" | grep -q '"code":410' || die "an old watch goes on"
   retry 120 has_listed_again
-  for n in 1 2 3; do retry 180 grep -q 'stored a snapshot.*Full-00000000-1' "steward-$n.log"; done
+  for n in 1 2 3; do retry 180 grep -qE 'stored a snapshot.*Full-00000000-[0-9]{10}' "steward-$n.log"; done
   say "all $(wc -l <<<"$before") objects are back with their UIDs, and the stewards have begun a new timeline"
 }
 
