@@ -295,10 +295,12 @@ impl Timeline {
     /// taken a snapshot of further revisions since. Further revisions alone are no evidence, because `later` may have begun
     /// in a second store that never received them.
     pub fn went_on_beside(&self, later: &Self) -> bool {
-        let has_more = later
-            .end_seen_of(self)
-            .is_none_or(|end| self.last_revision() > end);
-        self.outlives.contains(&later.id) || (has_more && self.until > later.since)
+        let has_gone_on = match later.end_seen_of(self) {
+            // Names have whole seconds. What `later` hasn't seen of its first second may have been taken after it began.
+            Some(end) => self.last_revision() > end && self.until.as_second() >= later.since.as_second(),
+            None => self.until > later.since,
+        };
+        has_gone_on || self.outlives.contains(&later.id)
     }
 
     /// Whether a restore may choose this timeline, because none of `others` has taken its place.

@@ -65,6 +65,25 @@ fn newest(all: &[Timeline]) -> Result<String, Doubt> {
 }
 
 #[test]
+fn a_snapshot_that_a_successor_has_not_seen_counts_from_the_second_in_which_that_began() {
+    let of_successor = |seen| {
+        let mut successor = recorded("b", "url", &[("a", seen)], 20, 20);
+        let record = Arc::make_mut(successor.record.as_mut().unwrap());
+        (record.states_place, record.replaces) = (true, ["a".to_owned()].into());
+        successor
+    };
+    for (last, seen, expected) in [
+        (19, 18, Ok("b".to_owned())),
+        (20, 20, Ok("b".to_owned())),
+        (20, 19, Err(Doubt::Several)),
+        (21, 19, Err(Doubt::Several)),
+    ] {
+        let all = [recorded("a", "url", &[], 1, last), of_successor(seen)];
+        assert_eq!(newest(&all), expected, "{last} {seen}");
+    }
+}
+
+#[test]
 fn a_derived_timeline_replaces_only_what_its_etcd_has_given_up() {
     for (what, etcd_of_old, new, expected) in [
         ("a late clock", "x/1", derived("b a", "x/1", 5, 6), true),
