@@ -75,7 +75,11 @@ async fn interrupt(ns: &TestNamespace, gate: &Gate, target: Store, config: &Valu
         .await?;
     gate.set(LinkMode::Cut);
     ns.wait_for_task("first", InProgress, "Unreachable").await?;
-    let before = uploads(ns, target)?;
+    let is_mark = |name: &OsString| name.as_encoded_bytes().starts_with(b"Copy-");
+    let (marks, before): (BTreeMap<_, _>, _) = uploads(ns, target)?
+        .into_iter()
+        .partition(|(name, _)| is_mark(name));
+    ensure!(!marks.is_empty(), "the unfinished copy isn't marked");
     gate.set(LinkMode::Open);
     let (first, second) = (result(ns, "first").await?, result(ns, "second").await?);
     ensure!(
@@ -85,7 +89,7 @@ async fn interrupt(ns: &TestNamespace, gate: &Gate, target: Store, config: &Valu
     ensure!((second.copied, second.skipped) == (0, 4), "{second:?}");
     let after = uploads(ns, target)?;
     ensure!(
-        before.iter().all(|(name, time)| after.get(name) == Some(time)),
+        before.iter().all(|(name, time)| after.get(name) == Some(time)) && !after.keys().any(is_mark),
         "{before:?}, then {after:?}"
     );
     Ok(())
