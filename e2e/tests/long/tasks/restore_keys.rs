@@ -73,26 +73,25 @@ async fn delete_find_and_restore(ns: &TestNamespace, shop: &TestNamespace) -> Re
 
 async fn undelete_objects(ns: &TestNamespace, shop: &TestNamespace) -> Result<()> {
     let (ctl, name) = (Druidctl(ns), &shop.name);
+    // For an object of the first deletion, two deletions could be meant.
+    create(shop, "later").await?;
     shop.api::<ConfigMap>()
-        .delete("precious-1", &DeleteParams::default())
+        .delete("later", &DeleteParams::default())
         .await?;
     ctl.prints(
-        &format!("objects log t1 cm/precious-1 --in {name}"),
+        &format!("objects log t1 cm/later --in {name}"),
         "delete     ConfigMap",
     )
     .await?;
-    let line = format!("objects restore t1 cm/precious-1 --in {name}");
-    ctl.converse(&line, "n\n", 2, &format!("ConfigMap {name}/precious-1"))
+    let line = format!("objects restore t1 cm/later --in {name}");
+    ctl.converse(&line, "n\n", 2, &format!("ConfigMap {name}/later"))
         .await?;
     ctl.converse(&line, "y\n", 0, "wrote 1 object from before the deletion")
         .await?;
-    ctl.prints(
-        &format!("objects get t1 cm/precious-1 --in {name}"),
-        "kind: ConfigMap",
-    )
-    .await?;
+    ctl.prints(&format!("objects get t1 cm/later --in {name}"), "kind: ConfigMap")
+        .await?;
     let line = format!(
-        "keys restore t1 /registry/configmaps/{name}/precious-1 --single --at {}",
+        "keys restore t1 /registry/configmaps/{name}/later --single --at {}",
         Timestamp::now()
     );
     ctl.prints(&line, "Already identical: 1\n").await.map(drop)
@@ -141,7 +140,7 @@ async fn deleted_objects_of_a_kube_apiserver_come_back_while_others_are_written(
             ],
         )
         .await?;
-        ensure!(shown.matches(VALUE).count() == 150, "{shown}");
+        ensure!(shown.matches(VALUE).count() == 151, "{shown}");
         let found = other
             .api::<ConfigMap>()
             .list(&ListParams::default())
